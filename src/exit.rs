@@ -115,20 +115,59 @@ mod tests {
     fn every_verdict_has_its_code() {
         let (nodes, elections, seconds) = (Vec::new, 0, 1.0);
         let down = || vec![NodeName::from("esdb-2")];
-        let completed =
-            |not_running| End::Completed(UpdateCompleted { seconds, nodes: nodes(), elections, not_running });
+        let completed = |not_running| {
+            End::Completed(UpdateCompleted {
+                seconds,
+                nodes: nodes(),
+                elections,
+                not_running,
+                low_priority_leader: None,
+                workloads: None,
+            })
+        };
         let failed = |not_running| {
             let (code, remedy) = ("x".to_owned(), "y".to_owned());
-            End::Failed(UpdateFailed { code, remedy, seconds, nodes: nodes(), elections, not_running })
+            End::Failed(UpdateFailed {
+                code,
+                remedy,
+                seconds,
+                nodes: nodes(),
+                elections,
+                not_running,
+                low_priority_leader: None,
+                workloads: None,
+            })
         };
         let cancelled = |not_running| {
-            End::Cancelled(UpdateCancelled { by: None, why: None, seconds, nodes: nodes(), elections, not_running })
+            End::Cancelled(UpdateCancelled {
+                by: None,
+                why: None,
+                seconds,
+                nodes: nodes(),
+                elections,
+                not_running,
+                low_priority_leader: None,
+                workloads: None,
+            })
         };
         let superseded = |not_running| {
             let superseded_by = crate::domain::ids::UpdateId(uuid::Uuid::nil());
-            End::Superseded(UpdateSuperseded { superseded_by, seconds, nodes: nodes(), elections, not_running })
+            End::Superseded(UpdateSuperseded {
+                superseded_by,
+                seconds,
+                nodes: nodes(),
+                elections,
+                not_running,
+                workloads: None,
+            })
         };
-        let parked = UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() };
+        let parked = UpdateParked {
+            code: "x".into(),
+            found: "y".into(),
+            remedy: "z".into(),
+            gate: None,
+            unresponsive: Vec::new(),
+        };
         let awaited = AwaitedApproval { gate: Gate::AfterFirst, node: None, revision: crate::domain::ids::Revision(9) };
         let foreign = ForeignChange { node: NodeName::from("esdb-2"), what: "x".into(), found: "y".into() };
         let table = [

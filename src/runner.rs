@@ -21,7 +21,6 @@ pub(crate) use self::programs::{find_program, missing_interpreter};
 pub(crate) use self::ssm::WithheldSecret;
 #[cfg(feature = "esdb")]
 pub(crate) use self::ssm::is_used_by as uses_ssm;
-use crate::aggregate::OnRestartTimeout;
 use crate::config::commands::{ConfiguredCommand, RestartPolicy};
 use crate::config::secrets::Secrets;
 use crate::config::{Cluster, Config};
@@ -30,7 +29,7 @@ use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
 use crate::ports::EventLog;
-use crate::update::event::Reason;
+use crate::update::event::{OnRestartTimeout, Reason};
 use crate::update::task::Run;
 use crate::views::plain;
 use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};

@@ -16,7 +16,7 @@ use crate::update::window::{in_words, is_open, next_opening};
 use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
 use crate::views::update_state::UpdateState;
-use crate::worker::{is_deleted, read_entries};
+use crate::worker::{is_deleted, read_update};
 
 /// Maximum number of update streams that one caller reads at a time, because the event store has other clients.
 const CONCURRENT_READS: usize = 16;
@@ -50,7 +50,7 @@ impl Tracked {
 
     /// Reads the events that have been appended since the last read, and returns their number.
     pub async fn catch_up(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<usize, ReadError> {
-        let entries = match read_entries(log, self.update, self.history.next_revision(), clock.now()).await {
+        let entries = match read_update(log, self.update, self.history.next_revision(), clock.now()).await {
             // A stream that was deleted permanently reads like one that was deleted softly.
             Err(ReadError::Refused { .. }) if self.is_empty() && is_deleted(log, self.update).await? => Vec::new(),
             entries => entries?,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::aggregate::{HookNames, Operation, ResolvedSpec, Spec};
+use crate::aggregate::{Operation, ResolvedSpec, Spec};
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::config::Config;
@@ -12,7 +12,7 @@ use crate::domain::ids::ClusterName;
 use crate::domain::reason::{AUTO_SCALING_GROUP, AUTO_SCALING_VOLUME, Code};
 use crate::ports::{Clock, EventLog};
 use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
-use crate::update::event::Reason;
+use crate::update::event::{HookNames, Reason};
 use crate::update::plan::waiver_refusal;
 use crate::update::task::Run;
 use crate::worker::session::Heartbeats;

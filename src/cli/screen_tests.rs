@@ -17,7 +17,8 @@ use uuid::Uuid;
 use super::commands::list;
 use super::output::display::live_screen;
 use super::output::terminal::Layout;
-use crate::aggregate::{CanarySpec, Entry, History, ResolvedSpec, Spec};
+use crate::aggregate::{CanarySpec, History, ResolvedSpec, Spec};
+use crate::codec::decode;
 use crate::domain::availability::{ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Revision, UpdateId};
@@ -86,7 +87,7 @@ fn history(events: &[Value]) -> History {
         is_json: true,
         created: START,
     });
-    stored.map(|event| Entry::decode(&event, Moment::default())).collect()
+    stored.map(|event| decode(&event, Moment::default())).collect()
 }
 
 /// The status just after the last event. The nodes named `down` do not respond, and `leader` leads.

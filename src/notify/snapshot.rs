@@ -198,7 +198,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::aggregate::Entry;
+    use crate::codec::decode;
     use crate::domain::time::Moment;
     use crate::notify::Message;
     use crate::notify::checkpoint::{Checkpoint, Due};
@@ -229,7 +229,7 @@ mod tests {
                 is_json: true,
                 created: now,
             };
-            history.push(Entry::decode(&stored, Moment::default()));
+            history.push(decode(&stored, Moment::default()));
             if stored.event_type == last {
                 break;
             }

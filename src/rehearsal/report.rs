@@ -369,8 +369,14 @@ mod tests {
 
     #[test]
     fn a_loss_is_never_a_success() {
-        let completed =
-            crate::update::event::UpdateCompleted { seconds: 1.0, nodes: vec![], elections: 1, not_running: vec![] };
+        let completed = crate::update::event::UpdateCompleted {
+            seconds: 1.0,
+            nodes: vec![],
+            elections: 1,
+            not_running: vec![],
+            low_priority_leader: None,
+            workloads: None,
+        };
         let state = State { end: Some(End::Completed(completed)), ..State::default() };
         for (lost, duplicated, exit) in [(0, 0, Exit::Completed), (1, 0, Exit::Other), (0, 1, Exit::Other)] {
             let measured = Measurements {

@@ -8,13 +8,14 @@ use maud::{Markup, html};
 use super::elections::{LeaderTransfer, leader_transfers, voters_out_without_a_quorum};
 use super::node_updates::NodeUpdate;
 use super::operator_actions::operator_action;
-use super::steps::event_of;
 use super::text::{capitalize, list, quotation, who};
-use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
+use crate::aggregate::{Activity, History, Operation, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::reason;
 use crate::domain::reason::{CANCELLED, DWELLING, FROZEN, ROLLED_BACK, STORE_AWAY, WINDOW_CLOSED};
-use crate::update::event::{AssignedBecause, Event, Role, StepDelayed, UpdateRequested};
+use crate::update::event::{
+    AssignedBecause, Event, Outcome, Refusal, Role, StepDelayed, TaskEnded, UpdateParked, UpdateRequested,
+};
 use crate::update::measurement::Measurement;
 use crate::update::state::{Recorded, State};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
@@ -85,14 +86,14 @@ impl Wait {
     fn continues(&self, cause: &WaitCause, recorded: &Recorded) -> bool {
         // Each freeze is recorded once, and replaces the previous one.
         let is_new_freeze = cause.kind == WaitKind::Frozen
-            && matches!(event_of(recorded), Some(Event::StepDelayed(delay)) if delay.reason == FROZEN);
+            && matches!(recorded.event(), Some(Event::StepDelayed(delay)) if delay.reason == FROZEN);
         self.kind == cause.kind && self.code == cause.code && !is_new_freeze
     }
 
     fn end_with(&mut self, recorded: &Recorded) {
         self.to = recorded.at.clamp(self.from, self.to);
         self.is_over = true;
-        if let Some(Event::ApprovalGranted(granted)) = event_of(recorded) {
+        if let Some(Event::ApprovalGranted(granted)) = recorded.event() {
             self.description = html! { (self.description) "; approved by " (who(granted.by.as_deref())) };
         }
     }
@@ -164,8 +165,11 @@ fn paused(state: &State) -> Markup {
 /// The nodes that were unresponsive when a delay or park was recorded. The current node is omitted, because its own row
 /// shows its state.
 fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<NodeName> {
-    let mut nodes = match history.extension(recorded.revision).map(Extension::unresponsive) {
-        Some(nodes) if !nodes.is_empty() => nodes.to_vec(),
+    let mut nodes = match recorded.event() {
+        Some(
+            Event::StepDelayed(StepDelayed { unresponsive, .. })
+            | Event::UpdateParked(UpdateParked { unresponsive, .. }),
+        ) if !unresponsive.is_empty() => unresponsive.clone(),
         _ if lacks_added_fields(history) => unresponsive_by_text(state),
         _ => Vec::new(),
     };
@@ -259,10 +263,10 @@ pub fn leads(history: &History, now: Timestamp) -> Vec<(&NodeName, Timestamp, Ti
         Event::NodeSelected(e) if e.role == Role::Leader => Some((&e.node, recorded.at)),
         _ => None,
     });
-    let observed = history.recorded().iter().filter_map(|recorded| match history.extension(recorded.revision)? {
-        Extension::LeaderMeasured(e) => Some((&e.node, recorded.at)),
-        Extension::CanaryStarted(e) => Some((&e.node, recorded.at)),
-        Extension::CanaryReplaced(e) => Some((&e.node, recorded.at)),
+    let observed = history.recorded().iter().filter_map(|recorded| match recorded.event()? {
+        Event::LeaderMeasured(e) => Some((&e.node, recorded.at)),
+        Event::CanaryStarted(e) => Some((&e.node, recorded.at)),
+        Event::CanaryReplaced(e) => Some((&e.node, recorded.at)),
         _ => None,
     });
     let elected = leader_transfers(history).into_iter().map(|transfer| (transfer.to, transfer.seen));
@@ -335,7 +339,7 @@ pub fn later(at: Timestamp, seconds: f64) -> Timestamp {
 
 /// The readable events, each with its record.
 pub(super) fn events(history: &[Recorded]) -> impl Iterator<Item = (&Recorded, &Event)> {
-    history.iter().filter_map(|recorded| event_of(recorded).map(|event| (recorded, event)))
+    history.iter().filter_map(|recorded| recorded.event().map(|event| (recorded, event)))
 }
 
 /// The notes in chronological order: requests, waits, deviations from the plan, and the outcome.
@@ -351,7 +355,7 @@ pub fn notes(account: &Account, history: &History, waits: &[Wait]) -> Vec<Note> 
         if in_summary == Some(recorded.revision) {
             notes.extend(note_without_cause(recorded, history));
         } else {
-            notes.extend(note_of_added(recorded, history));
+            notes.extend(note_of_feature(recorded, history));
         }
     }
     for outage in history.update().outages() {
@@ -407,7 +411,7 @@ fn note_of_event(recorded: &Recorded, event: &Event, progress: &Progress, histor
             html! { bdi { (e.node) } " failed to start as " (e.instance_type) ": " (e.code) }
         }
         Event::ForeignChangeSeen(e) => {
-            let change = describe_foreign_change(e, history.extension(recorded.revision));
+            let change = describe_foreign_change(e);
             let is_external = !Refusal::is_reported_as(&e.what);
             html! { @if is_external { "External change to " } bdi { (e.node) } ": " (change) }
         }
@@ -432,19 +436,23 @@ fn note_of_event(recorded: &Recorded, event: &Event, progress: &Progress, histor
 
 /// A note for a skipped hook, a failing health check, an unsuccessful task, a restart that was not observed, a change
 /// to an Auto Scaling group, or a canary's verdict.
-fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
-    let is_trouble = match history.extension(recorded.revision)? {
-        Extension::HookSkipped(_) | Extension::RestartNotSeen(_) => true,
-        Extension::TaskEnded(result) if matches!(result.outcome, Outcome::Failed | Outcome::Unknown) => true,
-        Extension::GroupSuspensionLifted(_) | Extension::GroupLeftSuspended(_) => true,
-        Extension::GroupSuspended(e) => e.outcome != Outcome::Succeeded,
-        Extension::GroupSuspensionRestored(e) => e.outcome != Outcome::Succeeded,
-        Extension::GroupResumed(e) => e.outcome != Outcome::Succeeded,
-        Extension::HealthChanged(e) if !e.healthy => false,
-        Extension::CanaryPassed(e) => {
+fn note_of_feature(recorded: &Recorded, history: &History) -> Option<Note> {
+    let is_trouble = match recorded.event()? {
+        Event::HookSkipped(_) | Event::RestartNotSeen(_) => true,
+        Event::TaskEnded(TaskEnded { result: Some(result), .. })
+            if matches!(result.outcome, Outcome::Failed | Outcome::Unknown) =>
+        {
+            true
+        }
+        Event::GroupSuspensionLifted(_) | Event::GroupLeftSuspended(_) => true,
+        Event::GroupSuspended(e) => e.outcome != Outcome::Succeeded,
+        Event::GroupSuspensionRestored(e) => e.outcome != Outcome::Succeeded,
+        Event::GroupResumed(e) => e.outcome != Outcome::Succeeded,
+        Event::HealthChanged(e) if !e.healthy => false,
+        Event::CanaryPassed(e) => {
             return Some(Note::new(recorded.at, html! { "The canary " bdi { (e.node) } " passed" }));
         }
-        Extension::CanaryFailed(e) => {
+        Event::CanaryFailed(e) => {
             let description = html! { "The canary " bdi { (e.node) } " failed: " (e.found) };
             return Some(Note::trouble(recorded.at, description));
         }
@@ -457,12 +465,12 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
 
 /// The note for the end of a task or a canary, if the summary of the failure has its cause.
 fn note_without_cause(recorded: &Recorded, history: &History) -> Option<Note> {
-    let description = match (event_of(recorded), history.extension(recorded.revision)) {
-        (Some(Event::TaskEnded(e)), _) => {
+    let description = match recorded.event()? {
+        Event::TaskEnded(e) => {
             let task = on_node(&history.update().spec().operation, &e.node);
             html! { bdi { (capitalize(&task)) } " did not succeed" }
         }
-        (_, Some(Extension::CanaryFailed(e))) => html! { "The canary " bdi { (e.node) } " failed" },
+        Event::CanaryFailed(e) => html! { "The canary " bdi { (e.node) } " failed" },
         _ => return None,
     };
     Some(Note::trouble(recorded.at, description))

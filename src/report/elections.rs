@@ -5,9 +5,8 @@ use maud::{Markup, html};
 
 use super::annotations::{later, store_outage_seconds};
 use super::node_updates::{NodeUpdate, Outage};
-use super::steps::event_of;
 use super::text::{capitalize, since};
-use crate::aggregate::{Extension, History};
+use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::{Event, Role, StepDelayed};
@@ -31,18 +30,18 @@ pub fn leader_transfers(history: &History) -> Vec<LeaderTransfer<'_>> {
     let mut resigning: Option<&NodeName> = None;
     let mut transfers = Vec::new();
     for recorded in history.recorded() {
-        match (event_of(recorded), history.extension(recorded.revision)) {
-            (Some(Event::ResignationRequested(_)), _) => requested_at = requested_at.or(Some(recorded.at)),
-            (Some(Event::LeadershipTransferred(e)), _) => {
+        match recorded.event() {
+            Some(Event::ResignationRequested(_)) => requested_at = requested_at.or(Some(recorded.at)),
+            Some(Event::LeadershipTransferred(e)) => {
                 let within = requested_at.take().map(|at| recorded.at.duration_since(at).as_secs_f64().max(0.0));
                 transfers.push(LeaderTransfer { from: &e.node, to: &e.new_leader, seen: recorded.at, within });
             }
-            (Some(Event::WorkerAssigned(_) | Event::NodeSelected(_)), _) => requested_at = None,
-            (_, Some(Extension::ElectionRequested(e))) => {
+            Some(Event::WorkerAssigned(_) | Event::NodeSelected(_)) => requested_at = None,
+            Some(Event::ElectionRequested(e)) => {
                 requested_at = Some(recorded.at);
                 resigning = Some(&e.node);
             }
-            (_, Some(Extension::ElectionEnded(e))) => {
+            Some(Event::ElectionEnded(e)) => {
                 // This event follows the election by some seconds.
                 let (seen, within) = match (requested_at, e.seconds) {
                     (Some(at), Some(seconds)) => (later(at, seconds), Some(seconds)),
@@ -64,7 +63,7 @@ pub fn leader_transfers(history: &History) -> Vec<LeaderTransfer<'_>> {
 
 /// The recorded event store outages, each with its duration and the node that was current at the time.
 fn outages(history: &[Recorded]) -> impl Iterator<Item = &StepDelayed> {
-    history.iter().filter_map(event_of).filter_map(|event| match event {
+    history.iter().filter_map(Recorded::event).filter_map(|event| match event {
         Event::StepDelayed(delay) if store_outage_seconds(delay).is_some() => Some(delay),
         _ => None,
     })

@@ -5,12 +5,11 @@
 use serde::Serialize;
 
 use super::nodes::result;
-use super::steps::event_of;
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::DATA_LOST;
 use crate::update::event::{Event, NodeResult};
-use crate::update::state::Step;
+use crate::update::state::{Recorded, Step};
 use crate::views::progress::{NodeProgress, Progress};
 use crate::views::unfinished::Unfinished;
 use crate::views::update_state::UpdateState;
@@ -67,12 +66,12 @@ impl NodeStatus {
 
 fn lost_its_data(node: &NodeName, history: &History) -> bool {
     let is_the_loss = |event: &Event| matches!(event, Event::NodeFailed(e) if e.node == *node && e.code == DATA_LOST);
-    history.recorded().iter().filter_map(event_of).any(is_the_loss)
+    history.recorded().iter().filter_map(Recorded::event).any(is_the_loss)
 }
 
 /// Whether the node was rolled back for its own failure, and not on request or for another node's.
 fn failed_the_update(node: &NodeName, history: &History) -> bool {
     let Some(failure) = &history.state().failure else { return false };
     let cause = history.recorded().iter().find(|recorded| recorded.revision == failure.revision);
-    matches!(cause.and_then(event_of), Some(Event::NodeRolledBack(rolled_back)) if rolled_back.node == *node)
+    matches!(cause.and_then(Recorded::event), Some(Event::NodeRolledBack(rolled_back)) if rolled_back.node == *node)
 }

@@ -4,7 +4,6 @@ use std::ops::Range;
 
 use jiff::Timestamp;
 
-use super::steps::event_of;
 use crate::domain::ids::NodeName;
 use crate::update::event::Event;
 use crate::update::state::{InHand, Recorded, State, Step, round_ms};
@@ -162,7 +161,7 @@ impl NodeUpdates {
             }
 
             // The event that ends a node update also removes the current node from the state.
-            let event = event_of(recorded);
+            let event = recorded.event();
             let ending = if event.is_some_and(ends_a_node_update) { state.in_hand.clone() } else { None };
             state.evolve(recorded);
             if let Some(ended) = ending

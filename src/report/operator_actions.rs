@@ -6,7 +6,6 @@ use jiff::Timestamp;
 use maud::{Markup, html};
 
 use super::annotations::events;
-use super::steps::event_of;
 use super::text::{quotation, remedy, since, words};
 use crate::domain::ids::Revision;
 use crate::update::event::{Event, Reason};
@@ -99,7 +98,7 @@ fn action_rows(history: &[Recorded]) -> Vec<ActionRow<'_>> {
         if let Some(row) = action_row(recorded, history, refused, pause_requested) {
             rows.push(row);
         }
-        match event_of(recorded) {
+        match recorded.event() {
             Some(Event::PauseRequested(_)) => pause_requested = refused.is_empty(),
             Some(Event::UpdatePaused(_)) => pause_requested = false,
             _ => {}

@@ -6,12 +6,12 @@ use serde_json::Value;
 
 use super::node_updates::NodeUpdate;
 use super::text::{utc_time, words};
-use crate::aggregate::{Extension, History, Operation};
+use crate::aggregate::{History, Operation};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::update::event::{Event, OnFailure, OnSilentNode, Role};
 use crate::update::limits::{CALL_TRIES_MAX, CATCH_UP_STALL, RESIGNATIONS_MAX, STOP_TIMEOUT};
-use crate::update::state::{Body, Recorded, State};
+use crate::update::state::{Recorded, State};
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 use crate::views::worker_gaps::{WorkerGap, split};
@@ -93,22 +93,13 @@ impl StepKind {
             | Event::NodeUpdated(_)
             | Event::NodeRolledBack(_)
             | Event::NodeFailed(_) => StepKind::Untag,
+            Event::ScavengeRequested(_)
+            | Event::ScavengeStarted(_)
+            | Event::ScavengeEnded(_)
+            | Event::TaskStopRequested(_) => StepKind::Task,
+            Event::RestartAwaited(_) | Event::RestartSeen(_) | Event::RestartNotSeen(_) => StepKind::Rejoin,
             _ => return None,
         })
-    }
-
-    /// The step that an extension event belongs to.
-    fn of_added(extension: &Extension) -> Option<Self> {
-        match extension {
-            Extension::ScavengeRequested(_)
-            | Extension::ScavengeStarted(_)
-            | Extension::ScavengeEnded(_)
-            | Extension::TaskStopRequested(_) => Some(StepKind::Task),
-            Extension::RestartAwaited(_) | Extension::RestartSeen(_) | Extension::RestartNotSeen(_) => {
-                Some(StepKind::Rejoin)
-            }
-            _ => None,
-        }
     }
 
     /// Whether the event completes its step.
@@ -207,24 +198,16 @@ impl Position {
     }
 }
 
-/// The event of a record, unless it is unreadable or of a newer type.
-pub(super) fn event_of(recorded: &Recorded) -> Option<&Event> {
-    match &recorded.body {
-        Body::Event(event) => Some(event),
-        Body::Unreadable { .. } | Body::Newer { .. } => None,
-    }
-}
-
 /// Distributes the events of a node update over all steps, in execution order.
-fn group_by_step<'a>(facts: &'a [Recorded], history: &History) -> Vec<ReportedStep<'a>> {
+fn group_by_step<'a>(facts: &'a [Recorded]) -> Vec<ReportedStep<'a>> {
     let mut steps = Vec::from(StepKind::ALL.map(|kind| ReportedStep { kind, facts: vec![], is_over: false }));
     let mut in_progress = StepKind::PreStopChecks;
     for recorded in facts {
-        let event = event_of(recorded);
+        let event = recorded.event();
         let kind = match event {
             Some(Event::StepDelayed(_) | Event::ForeignChangeSeen(_)) => Some(in_progress),
             Some(event) => StepKind::of(event),
-            None => history.extension(recorded.revision).and_then(StepKind::of_added),
+            None => None,
         };
         if let Some(step) = steps.iter_mut().find(|step| Some(step.kind) == kind) {
             in_progress = step.kind;
@@ -245,14 +228,15 @@ fn group_by_step<'a>(facts: &'a [Recorded], history: &History) -> Vec<ReportedSt
 fn steps<'a>(node_update: &NodeUpdate, history: &'a History) -> Vec<ReportedStep<'a>> {
     let operation = &history.update().spec().operation;
     let facts = history.recorded().get(node_update.facts.clone()).unwrap_or_default();
-    let is_tagged = history.recorded().iter().filter_map(event_of).any(|event| matches!(event, Event::TagRequested(_)));
+    let is_tagged =
+        history.recorded().iter().filter_map(Recorded::event).any(|event| matches!(event, Event::TagRequested(_)));
     let is_leader = facts
         .iter()
-        .filter_map(event_of)
+        .filter_map(Recorded::event)
         .any(|event| matches!(event, Event::NodeSelected(e) if e.role == Role::Leader));
     let has_a_task = !operation.stops_the_instance();
 
-    let mut steps = group_by_step(facts, history);
+    let mut steps = group_by_step(facts);
     steps.retain(|step| {
         let is_expected = match step.kind {
             StepKind::Tag => is_tagged,
@@ -302,7 +286,7 @@ fn event_item(recorded: &Recorded, history: &History) -> Markup {
         li {
             (utc_time(line.at)) " " strong { (words(&line.type_name)) }
             @if !line.essence.is_empty() { ": " (line.essence) }
-            @if let Some(event) = event_of(recorded) { (evidence(event)) }
+            @if let Some(event) = recorded.event() { (evidence(event)) }
         }
     }
 }
@@ -310,7 +294,7 @@ fn event_item(recorded: &Recorded, history: &History) -> Markup {
 /// The duration of each step in seconds, measured from the end of the previous step, and any time without a worker.
 fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>], gaps: &[WorkerGap]) -> Vec<(f64, Option<String>)> {
     let started_at = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
-    let is_completion = |fact: &Recorded| event_of(fact).is_some_and(StepKind::is_completed_by);
+    let is_completion = |fact: &Recorded| fact.event().is_some_and(StepKind::is_completed_by);
 
     let mut durations = Vec::new();
     let mut since = node_update.taken;

@@ -27,7 +27,7 @@ use crate::update::event::Reason;
 use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{
-    AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, is_deleted, read_all, read_entries, read_without_leader,
+    AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, is_deleted, read_all, read_update, read_without_leader,
 };
 
 /// Minimum interval between refreshes, regardless of the number of clients.
@@ -369,7 +369,7 @@ impl ReadContext {
         let log = &*self.log;
         let clock = &*self.clock;
         let entries =
-            read_entries(log, loaded.tracked.update, loaded.tracked.history.next_revision(), clock.now()).await?;
+            read_update(log, loaded.tracked.update, loaded.tracked.history.next_revision(), clock.now()).await?;
         if !entries.is_empty() {
             Arc::make_mut(&mut loaded.tracked).history.extend(entries);
         }

@@ -10,14 +10,15 @@ use super::instance_types::InstanceTypes;
 use super::permissions::Caller;
 use super::rollback_steps::{RollbackStep, rollback_steps};
 use super::steer::{SteeringCommand, awaited, offered};
-use crate::aggregate::{History, NewEntry, Update};
+use crate::aggregate::{History, Update};
+use crate::codec::event_data;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision};
 use crate::ports::Clock;
 use crate::report::NodeStatus;
 use crate::update::event::Gate;
-use crate::update::state::{Body, Recorded};
+use crate::update::state::Recorded;
 use crate::views::absence::Absence;
 use crate::views::current_node::down_since;
 use crate::views::gate::Override;
@@ -185,13 +186,7 @@ impl EventView {
     /// Builds the view of one event in `history`.
     pub fn of(recorded: &Recorded, history: &History) -> Self {
         let Line { at, revision, type_name, node, essence } = Line::in_history(recorded, history);
-        let stored = match (&recorded.body, history.extension(revision).cloned()) {
-            (Body::Event(event), fields) => Some(NewEntry::Released(event.clone(), fields)),
-            (Body::Newer { .. }, added) => added.map(NewEntry::Added),
-            (Body::Unreadable { .. }, _) => None,
-        };
-        let workloads = history.workloads(revision).cloned();
-        let data = stored.and_then(|stored| stored.with_workloads(workloads).data().ok());
+        let data = recorded.event().and_then(|event| event_data(event).ok());
         Self { revision, at, type_name, node, what: essence, data }
     }
 }

@@ -11,7 +11,8 @@ use esdb_rollout::domain::ids::{Revision, StreamName};
 use esdb_rollout::ports::{AppendError, Appended, EventLog, Expected, NewEvent, ReadError, StoredEvent};
 use esdb_rollout::serve::{Access, beside};
 use esdb_rollout::update::event::UpdateRequested;
-use esdb_rollout_core::aggregate::{Entry, Spec, Update};
+use esdb_rollout_core::aggregate::{Spec, Update};
+use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::world::Random;
@@ -67,7 +68,7 @@ fn stored(event_type: &str, data: &Value) -> StoredEvent {
 /// What a worker reads if a client appends this request directly.
 fn appended(data: &Value) -> Reading {
     let mut update = Update::default();
-    update.evolve(&Entry::decode(&stored("UpdateRequested", data), Default::default()));
+    update.evolve(&decode(&stored("UpdateRequested", data), Default::default()));
     let reasons: Vec<_> = update.state().bad_request.clone().into_iter().chain(update.request_mistakes()).collect();
     match update.state().request.clone() {
         Some(request) if reasons.is_empty() => Ok((request, update.spec().clone())),

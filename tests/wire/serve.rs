@@ -912,7 +912,15 @@ async fn write_completed_updates(rig: &Rig, count: u128) {
     let writer = Writer { worker: WorkerName::from("w1"), incarnation: Incarnation(Uuid::from_u128(1)) };
     let cluster = ClusterName::from("prod");
     let at = rig.clock.wall();
-    let completed: Event = UpdateCompleted { seconds: 60.0, nodes: vec![], elections: 1, not_running: vec![] }.into();
+    let completed: Event = UpdateCompleted {
+        seconds: 60.0,
+        nodes: vec![],
+        elections: 1,
+        not_running: vec![],
+        low_priority_leader: None,
+        workloads: None,
+    }
+    .into();
     let mut last_admission = None;
 
     for n in 0..count {

@@ -9,8 +9,9 @@ use esdb_rollout::update::fields::{ARTICLE_NAMES, FIELDS};
 use esdb_rollout::views::article::{status_document, take_spec};
 use esdb_rollout::views::operation::options;
 use esdb_rollout::views::timeline::Line;
-use esdb_rollout_core::aggregate::{Entry, Extension, History, Spec};
-use esdb_rollout_rig::put_spec;
+use esdb_rollout_core::aggregate::{History, Spec};
+use esdb_rollout_core::codec::decode;
+use esdb_rollout_rig::{feature_types, put_spec};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -28,7 +29,7 @@ fn history_of(event_type: &str, data: Value) -> History {
         is_json: true,
         created: Timestamp::UNIX_EPOCH,
     };
-    History::from_iter([Entry::decode(&stored, Moment::default())])
+    History::from_iter([decode(&stored, Moment::default())])
 }
 
 fn request_with(spec: &Spec) -> Value {
@@ -120,20 +121,20 @@ fn the_api_documents_every_option_of_an_update() {
 
 #[test]
 fn the_timeline_has_details_for_every_added_event_type() {
-    for name in Extension::TYPES {
+    for name in feature_types() {
         let path = format!("{}/tests/fixtures/events/added/{name}.json", env!("CARGO_MANIFEST_DIR"));
         let example = std::fs::read(&path).unwrap_or_else(|error| panic!("{path}: {error}"));
         let example: Value = serde_json::from_slice(&example).unwrap();
         let history = history_of(name, example.clone());
-        let event = history.extension(Revision(0)).unwrap_or_else(|| panic!("{path} is not read as {name}"));
+        let event = history.recorded()[0].event().unwrap_or_else(|| panic!("{path} is not read as {name}"));
 
         if example.get("group").is_some() {
-            assert!(event.group().is_some(), "list {name} under `groups` in `extensions!`");
+            assert!(event.group().is_some(), "list {name} under `GroupFeature` in `events!`");
         } else if example.get("node").is_some() {
-            assert!(event.node().is_some(), "list {name} under `types` or `members` in `extensions!`");
+            assert!(event.node().is_some(), "list {name} under `NodeFeature` in `events!`");
         }
 
         let details = Line::in_history(&history.recorded()[0], &history).essence;
-        assert!(!details.is_empty(), "`essence` in timeline/added.rs lacks {name}");
+        assert!(!details.is_empty(), "`essence` in timeline/features.rs lacks {name}");
     }
 }

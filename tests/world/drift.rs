@@ -17,7 +17,8 @@ use esdb_rollout::views::plan::passed_parts;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout::views::trouble::{Account, Heard};
 use esdb_rollout::worker::read_all;
-use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::codec::decode;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
@@ -39,7 +40,7 @@ fn launched_by_terraform(faults: Vec<Fault>) -> Rig {
 
 async fn status(rig: &Rig) -> (Account, History) {
     let events = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
-    let history: History = events.iter().map(|event| Entry::decode(event, rig.clock.now())).collect();
+    let history: History = events.iter().map(|event| decode(event, rig.clock.now())).collect();
     (Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()), history)
 }
 

@@ -24,7 +24,8 @@ use esdb_rollout::sim::projections::{Run, Script};
 use esdb_rollout::update::state::Recorded;
 use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::spans;
-use esdb_rollout_core::aggregate::{Entry, History, Spec};
+use esdb_rollout_core::aggregate::{History, Spec};
+use esdb_rollout_core::codec::decode;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -105,11 +106,11 @@ fn records(lines: &[Line]) -> Vec<Record> {
 }
 
 fn event(record: &Record) -> Recorded {
-    entry(record).recorded
+    entry(record)
 }
 
 /// Decodes a record as the event store adapter does.
-fn entry(record: &Record) -> Entry {
+fn entry(record: &Record) -> Recorded {
     let json = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).ok();
     let data = if record.is_json { json(&record.data) } else { None };
     let created = jiff::Timestamp::from_nanosecond(i128::from(record.created_ticks) * 100).unwrap();
@@ -124,7 +125,7 @@ fn entry(record: &Record) -> Entry {
         metadata: json(&record.metadata).unwrap_or_default(),
         created,
     };
-    Entry::decode(&stored, Moment::default())
+    decode(&stored, Moment::default())
 }
 
 /// A projection that may not emit events.

@@ -16,7 +16,8 @@ use esdb_rollout::ports::StoredEvent;
 use esdb_rollout::report::render;
 use esdb_rollout::views::operation::cannot_roll_back;
 use esdb_rollout::views::timeline::Line;
-use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::codec::decode;
 use esdb_rollout_views::trouble::{Account, Heard};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
@@ -63,7 +64,7 @@ fn stored(events: &[Value]) -> Vec<StoredEvent> {
 }
 
 fn history(events: &[Value]) -> History {
-    stored(events).iter().map(|event| Entry::decode(event, Moment::default())).collect()
+    stored(events).iter().map(|event| decode(event, Moment::default())).collect()
 }
 
 /// The details of each `history` row of this event type.

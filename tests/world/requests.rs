@@ -370,7 +370,7 @@ async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
         let assigned = json!({ "worker": older.worker, "incarnation": older.incarnation, "reason": "admitted" });
         let all_facts: [Event; 2] = [
             serde_json::from_value::<WorkerAssigned>(assigned).unwrap().into(),
-            UpdateAccepted { request: request("m6i.xlarge"), cluster_id: String::new() }.into(),
+            UpdateAccepted { request: request("m6i.xlarge"), cluster_id: String::new(), spec: None }.into(),
         ];
         let events =
             encode_facts(rig.update, &all_facts[..facts], Some((Revision(0), Uuid::nil())), &older, now).unwrap();

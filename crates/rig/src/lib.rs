@@ -22,7 +22,7 @@ use esdb_rollout_core::codec::{Writer, encode_command};
 use esdb_rollout_core::domain::ids::{Address, ClusterName, Incarnation, UpdateId, WorkerName};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{Clock, ClusterAdmin, EventLog, Expected, Fleet, SystemClock};
-use esdb_rollout_core::update::event::{Event, UpdateRequested};
+use esdb_rollout_core::update::event::{Event, Kind, UpdateRequested};
 use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_core::update::observed::Policy;
 use esdb_rollout_core::update::plan::Waiver;
@@ -30,9 +30,8 @@ use esdb_rollout_core::update::state::{Body, Recorded, State};
 use esdb_rollout_sim::model::{ExpectedRevision, Fault, WorldConfig, Write, WriteOutcome};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Shape, SimWorld, World};
-use esdb_rollout_worker::RandomId;
 use esdb_rollout_worker::{
-    ClusterHandle, Commands, Limits, Neighbours, Preview, StartPoint, Stop, Worker, WorkerError, preview,
+    ClusterHandle, Commands, Limits, Neighbours, Preview, RandomId, StartPoint, Stop, Worker, WorkerError, preview,
 };
 use serde_json::json;
 use tokio::sync::watch;
@@ -82,6 +81,16 @@ pub fn quick_world(seed: u64) -> WorldConfig {
 
 pub fn request(target: &str) -> UpdateRequested {
     serde_json::from_value(json!({ "cluster": "prod", "targetInstanceType": target, "by": "test" })).unwrap()
+}
+
+/// The event types of features.
+pub fn feature_types() -> impl Iterator<Item = &'static str> {
+    Event::TYPES.iter().copied().filter(|name| Event::kind_of(name) == Some(Kind::Feature))
+}
+
+/// The commands, and the facts of the lifecycle.
+pub fn lifecycle_types() -> impl Iterator<Item = &'static str> {
+    Event::TYPES.iter().copied().filter(|name| Event::kind_of(name) != Some(Kind::Feature))
 }
 
 /// A sequence of IDs that depends only on `seed`.

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{InstanceId, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
@@ -99,7 +100,7 @@ impl Monitor {
         let mut histories: BTreeMap<UpdateId, History> = BTreeMap::new();
         for event in self.0.world.with(|world| world.committed()).iter().map(stored_event) {
             if let Some(update) = UpdateId::from_stream(&event.stream) {
-                histories.entry(update).or_default().push(Entry::decode(&event, Moment::default()));
+                histories.entry(update).or_default().push(decode(&event, Moment::default()));
             }
         }
         histories.iter().map(|(update, history)| format!("update {update}:\n{}", timeline(history))).collect()

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Entry;
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::update::state::{Recorded, State};
-use esdb_rollout_worker::read_entries;
+use esdb_rollout_worker::read_update;
 use tokio::time::{Instant, sleep};
 
 use super::{Rig, Snapshot};
@@ -81,12 +80,12 @@ impl Rig {
         has_grown
     }
 
-    async fn read_from(&self, from: Revision) -> Vec<Entry> {
+    async fn read_from(&self, from: Revision) -> Vec<Recorded> {
         let mut attempts = 0;
         loop {
             self.monitor.assert_safe();
             attempts += 1;
-            match read_entries(&*self.log, self.update, from, Moment::default()).await {
+            match read_update(&*self.log, self.update, from, Moment::default()).await {
                 Ok(entries) => return entries,
                 Err(error) if attempts == READ_ATTEMPTS => panic!("the history cannot be read: {error}"),
                 Err(_) => sleep(READ_INTERVAL).await,

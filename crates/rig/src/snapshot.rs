@@ -3,10 +3,10 @@
 use std::fmt;
 use std::ops::Deref;
 
-use esdb_rollout_core::aggregate::{Extension, History};
+use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::update::event::{Event, UpdateCancelled, UpdateCompleted, UpdateFailed, UpdateRejected};
 use esdb_rollout_core::update::lifecycle::verdict_word;
-use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold, node_of};
+use esdb_rollout_core::update::state::{End, Recorded, State, fold};
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::{Value, json};
@@ -27,14 +27,10 @@ impl Snapshot {
     /// The events of this type, in order. Panics if there is no such type.
     #[track_caller]
     pub fn of_type(&self, event_type: &str) -> Vec<&Recorded> {
-        let is_known = Event::TYPES.contains(&event_type) || Extension::TYPES.contains(&event_type);
+        let is_known = Event::TYPES.contains(&event_type);
         assert!(is_known, "{event_type} is not an event type: see docs/reference/events.md");
 
-        let has_type = |recorded: &&Recorded| match &recorded.body {
-            Body::Event(event) => event.type_name() == event_type,
-            Body::Newer { type_name } => type_name == event_type && self.extension(recorded.revision).is_some(),
-            Body::Unreadable { .. } => false,
-        };
+        let has_type = |recorded: &&Recorded| recorded.event().is_some_and(|event| event.type_name() == event_type);
         self.recorded().iter().filter(has_type).collect()
     }
 
@@ -50,17 +46,9 @@ impl Snapshot {
         self.of_type(event_type).iter().map(|recorded| recorded.at).collect()
     }
 
-    /// The events of the released types, in order.
+    /// The events, in order.
     pub fn events(&self) -> impl DoubleEndedIterator<Item = &Event> {
-        self.recorded().iter().filter_map(|recorded| match &recorded.body {
-            Body::Event(event) => Some(&**event),
-            Body::Newer { .. } | Body::Unreadable { .. } => None,
-        })
-    }
-
-    /// The added event types and fields, in order.
-    pub fn extensions(&self) -> impl Iterator<Item = &Extension> {
-        self.recorded().iter().filter_map(|recorded| self.extension(recorded.revision))
+        self.recorded().iter().filter_map(Recorded::event)
     }
 
     /// The `verdict` of the JSON status, such as `completed` or `parked`.
@@ -130,7 +118,7 @@ impl Snapshot {
 
     /// The type and node of each event of a released type, one on each line.
     pub fn outline(&self) -> String {
-        let line = |event: &Event| match node_of(event) {
+        let line = |event: &Event| match event.node() {
             Some(node) => format!("{} {node}\n", event.type_name()),
             None => format!("{}\n", event.type_name()),
         };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::aggregate::{Entry, History};
+use crate::aggregate::History;
 use crate::domain::ids::*;
 use crate::domain::time::Moment;
 use crate::summary::progress::Progress;
@@ -53,7 +53,7 @@ impl HistoryBuilder {
         let mut builder = Self::requested();
         let worker = json!({ "worker": "w1", "incarnation": Uuid::from_u128(1), "reason": "admitted" });
         builder.advance(1).stored("WorkerAssigned", worker);
-        builder.advance(1).push(UpdateAccepted { request: request(), cluster_id: "10.0.1.11:2113".into() });
+        builder.advance(1).push(UpdateAccepted { request: request(), cluster_id: "10.0.1.11:2113".into(), spec: None });
         let members = [
             member("esdb-1", Role::Leader, 3),
             member("esdb-2", Role::Follower, 2),
@@ -73,7 +73,14 @@ impl HistoryBuilder {
         builder.skip("esdb-4", Role::ReadOnlyReplica).skip("esdb-3", Role::Follower);
         builder.select("esdb-2", Role::Follower).change("esdb-2");
         builder.select("esdb-1", Role::Leader).resign("esdb-1").change("esdb-1");
-        builder.push(UpdateCompleted { seconds: 190.0, nodes: vec![], elections: 1, not_running: vec![] });
+        builder.push(UpdateCompleted {
+            seconds: 190.0,
+            nodes: vec![],
+            elections: 1,
+            not_running: vec![],
+            low_priority_leader: None,
+            workloads: None,
+        });
         builder
     }
 
@@ -83,7 +90,7 @@ impl HistoryBuilder {
     }
 
     pub fn folded(&self) -> History {
-        self.history.iter().cloned().map(Entry::from).collect()
+        self.history.iter().cloned().collect()
     }
 
     pub fn progress(&self) -> Progress {
@@ -109,7 +116,7 @@ impl HistoryBuilder {
     pub fn record(&mut self, body: Body) -> &mut Self {
         let revision = Revision(self.history.len() as u64);
         let (id, seen) = (Uuid::from_u128(u128::from(revision.0)), Moment(Duration::from_secs(self.seconds)));
-        self.history.push(Recorded { revision, id, at: self.now(), seen, body });
+        self.history.push(Recorded { revision, id, at: self.now(), seen, body, request_extras: Default::default() });
         self
     }
 

@@ -6,13 +6,12 @@ use std::time::Duration;
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use crate::aggregate::{CommandTerms, DeclaredRestart, OnRestartTimeout, RestartKind};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
 use crate::domain::reason::Code;
 use crate::ports::EventLog;
-use crate::update::event::{Reason, Role};
+use crate::update::event::{CommandTerms, DeclaredRestart, OnRestartTimeout, Reason, RestartKind, Role};
 use crate::update::task::Run;
 
 /// The configured timeout and restart behaviour of a command.

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::ClusterHandle;
 use super::store::{UNTIMED, read_update, recent_admissions};
 use super::survey::SurveyRequest;
-use crate::aggregate::{Entry, Operation};
+use crate::aggregate::Operation;
+use crate::codec::decode;
 use crate::concurrent::{describe_each, read_each};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::inspection::{Asked, Unanswered};
@@ -171,7 +172,7 @@ async fn changes_if_similar(
         Err(error) => return Err(error),
         Ok(first) => first,
     };
-    let first = first.first().map(|first| Entry::decode(first, UNTIMED).recorded);
+    let first = first.first().map(|first| decode(first, UNTIMED));
     let request = first.as_ref().and_then(|first| first.request());
     if !request.is_some_and(|request| has_similar_duration(&request.spec.operation, operation)) {
         return Ok(None);

@@ -80,7 +80,7 @@ pub use reservations::{is_reserved, list_reservation, reserve};
 pub use resolve::{configured_hooks, resolve_spec};
 pub use scheduled_events::{AwsEvent, aws_events_stream, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
-pub use store::{is_deleted, read_all, read_entries, read_history, read_recent_admissions, read_update};
+pub use store::{is_deleted, read_all, read_history, read_recent_admissions, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::{first_gossip, instance_at, read_membership, survey_members, survey_with_stale_entries};
 

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::ClusterHandle;
 use super::perform::query_node;
-use crate::aggregate::{AcceptedCalls, PeerCallsPoll, WorkloadError, WorkloadKind, WorkloadList, WorkloadRead};
+use crate::aggregate::{AcceptedCalls, PeerCallsPoll, WorkloadError, WorkloadList, WorkloadRead};
 use crate::backoff;
 use crate::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use crate::domain::disk::Disk;
@@ -22,6 +22,7 @@ use crate::domain::time::Moment;
 use crate::domain::watch::Answer;
 use crate::peer_calls::watch_peer_calls;
 use crate::ports::{CallClass, Clock, ClusterAdmin, Fleet, NodeError};
+use crate::update::event::WorkloadKind;
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 
 /// Polling intervals.

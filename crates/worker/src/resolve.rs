@@ -1,8 +1,9 @@
 //! Resolves a spec's command and a cluster's hooks from the configuration, for planning.
 
-use crate::aggregate::{Disruption, HookNames, Operation, ResolvedSpec, RestartKind, Spec};
+use crate::aggregate::{Disruption, Operation, ResolvedSpec, Spec};
 use crate::commands::{AroundNode, Commands};
 use crate::domain::ids::ClusterName;
+use crate::update::event::{HookNames, RestartKind};
 
 /// Looks up the spec's command in the configuration. The result says what the command restarts, or why the command is
 /// not allowed.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::aggregate::{Entry, History, Update};
+use crate::aggregate::{History, Update};
 use crate::codec::{Admissions, decode};
 use crate::domain::ids::{Address, ClusterName, Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
@@ -107,7 +107,7 @@ pub(super) async fn fold_aggregate(log: &dyn EventLog, update: UpdateId, seen: M
 
 /// One page of an update's history.
 pub(super) struct Page {
-    pub events: Vec<Entry>,
+    pub events: Vec<Recorded>,
     /// Whether the page reaches the end of the stream.
     pub is_last: bool,
 }
@@ -120,7 +120,7 @@ pub(super) async fn read_page(
     seen: Moment,
 ) -> Result<Page, ReadError> {
     let page = log.read(&update.stream(), last.map_or(Revision(0), Revision::next), PAGE).await?;
-    Ok(Page { events: page.iter().map(|stored| Entry::decode(stored, seen)).collect(), is_last: page.len() < PAGE })
+    Ok(Page { events: page.iter().map(|stored| decode(stored, seen)).collect(), is_last: page.len() < PAGE })
 }
 
 /// Reads an update's history from revision `from`, marking its events as first seen at `seen`.
@@ -134,20 +134,9 @@ pub async fn read_update(
     Ok(events.iter().map(|stored| decode(stored, seen)).collect())
 }
 
-/// Like [`read_update`], but includes extension fields and event types.
-pub async fn read_entries(
-    log: &dyn EventLog,
-    update: UpdateId,
-    from: Revision,
-    seen: Moment,
-) -> Result<Vec<Entry>, ReadError> {
-    let events = read_all(log, &update.stream(), from).await?;
-    Ok(events.iter().map(|stored| Entry::decode(stored, seen)).collect())
-}
-
 /// Reads and folds all events of an update.
 pub async fn read_history(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<History, ReadError> {
-    let entries = read_entries(log, update, Revision(0), seen).await?;
+    let entries = read_update(log, update, Revision(0), seen).await?;
     Ok(entries.into_iter().collect())
 }
 
@@ -165,6 +154,6 @@ pub(crate) async fn read_longest_copy(
         return None;
     }
 
-    let history = longest.iter().map(|stored| Entry::decode(stored, clock.now())).collect();
+    let history = longest.iter().map(|stored| decode(stored, clock.now())).collect();
     Some((history, responding))
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::aggregate::{Entry, History};
+use crate::aggregate::History;
 use crate::app::failure::Failure;
 use crate::app::names::update_id;
 use crate::app::tracked::no_such_update;
@@ -43,7 +43,7 @@ pub async fn run(args: HistoryArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
     }
     match args.output {
         Output::Table => {
-            let history: History = events.iter().map(|event| Entry::decode(event, clock.now())).collect();
+            let history: History = events.iter().map(|event| decode(event, clock.now())).collect();
             print_screen(&timeline::screen(&history, form()))?;
         }
         Output::Json => {

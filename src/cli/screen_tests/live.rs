@@ -5,8 +5,9 @@ use std::time::Duration;
 use esdb_rollout_rig::{Rig, quick_world, request};
 
 use super::{TERMINAL, status};
-use crate::aggregate::{Entry, History};
+use crate::aggregate::History;
 use crate::cli::output::display::live_screen;
+use crate::codec::decode;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::sim::model::Fault;
@@ -35,7 +36,7 @@ async fn frames(request: UpdateRequested, failed_starts: u32, last: &str) -> Vec
 
     let events = rig.log.read(&rig.update.stream(), Revision(0), 1000).await.unwrap();
     let frame = |length: usize| {
-        let history: History = events[..length].iter().map(|event| Entry::decode(event, Moment::default())).collect();
+        let history: History = events[..length].iter().map(|event| decode(event, Moment::default())).collect();
         let now = history.state().last_at.unwrap();
         let account = Account::in_history(rig.update, &history, &Heard::default(), now);
         let text = TERMINAL.screen(&live_screen(&account, None, now));

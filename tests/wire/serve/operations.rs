@@ -19,8 +19,8 @@ use esdb_rollout::update::event::{CancelRequested, Reason};
 use esdb_rollout::update::task::Run;
 use esdb_rollout::views::trouble::Account;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, Terms};
-use esdb_rollout_core::aggregate::OnRestartTimeout;
 use esdb_rollout_core::ports::wrapper::AdminWrapper;
+use esdb_rollout_core::update::event::OnRestartTimeout;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

@@ -11,7 +11,8 @@ use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::domain::time::Moment;
 use esdb_rollout::ports::StoredEvent;
 use esdb_rollout::update::state::fold;
-use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::codec::decode;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -39,8 +40,7 @@ pub fn check_stream(bytes: &[u8]) {
     // The hash selects where the stream is split, and the state of the instances.
     let hash = bytes.iter().fold(0_u8, |sum, b| sum.wrapping_mul(31).wrapping_add(*b));
     let lines = bytes.split(|b| *b == b'\n').take(EVENTS_MAX);
-    let folded: History =
-        lines.enumerate().map(|(n, line)| Entry::decode(&stored(n, line), Moment::default())).collect();
+    let folded: History = lines.enumerate().map(|(n, line)| decode(&stored(n, line), Moment::default())).collect();
     let history = folded.recorded();
     let whole = fold(history);
 

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::link::{Link, LinkFaults};
 use super::*;
-use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::aggregate::History;
 
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
@@ -202,8 +202,7 @@ async fn a_stop_that_could_not_be_read_is_alerted_as_possible() {
     // `apply` and `watch` print this problem in a pipe. They have no poll of the nodes.
     let stream = rig.read().await;
     let tag_revision = stream.of_type("TagRequested").last().unwrap().revision;
-    let history: History =
-        stream.recorded().iter().filter(|r| r.revision <= tag_revision).cloned().map(Entry::from).collect();
+    let history: History = stream.recorded().iter().filter(|r| r.revision <= tag_revision).cloned().collect();
     let account = Account::in_history(rig.update, &history, &Heard::with_store_away(AT_ONCE), alert.at);
     assert_eq!(account.trouble.map(|trouble| trouble.title), Some(title));
 }

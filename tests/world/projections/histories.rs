@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use esdb_rollout::sim::model::Record;
 use esdb_rollout::update::lifecycle::verdict_word;
 use esdb_rollout::update::state::{Step, fold};
-use esdb_rollout_core::aggregate::Extension;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -13,6 +12,7 @@ use super::{
     CLUSTER_UPDATES, HISTORIES, STREAM, UPDATE_STATE, compared, emitting_engine, engine, event, file, operations,
     projected_and_folded, record, recorded, records, released_stream, resizes, state_after,
 };
+use esdb_rollout_rig::feature_types;
 
 /// Moves a generated history to the test stream, and saves it as a fixture if `ESDB_ROLLOUT_REFRESH_HISTORIES` is set.
 fn as_fixture(name: &str, mut generated: Vec<Record>) -> Vec<Record> {
@@ -48,7 +48,7 @@ async fn the_projection_handles_every_added_event_type() {
         warnings.extend(state["warnings"].as_array().unwrap().iter().map(|warning| warning["code"].clone()));
     }
 
-    for added in Extension::TYPES {
+    for added in &Vec::from_iter(feature_types()) {
         assert!(types.contains(*added), "no scenario in projections/operations.rs records {added}");
     }
     assert!(phases.contains("awaiting the restart"), "{phases:?}");

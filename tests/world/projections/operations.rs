@@ -15,7 +15,7 @@ use esdb_rollout::update::event::{
 };
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms};
-use esdb_rollout_core::aggregate::OnRestartTimeout;
+use esdb_rollout_core::update::event::OnRestartTimeout;
 use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -230,6 +230,7 @@ fn current_node(state: &State, stored: &Value) -> Option<InHand> {
         at: *marks.get(&Step::Selected)?,
         seen: Moment::default(),
         body: Body::Newer { type_name: String::new() },
+        request_extras: Default::default(),
     };
     Some(InHand {
         step: *STEPS.get(step_number)?,

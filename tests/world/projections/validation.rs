@@ -6,7 +6,8 @@ use std::path::Path;
 use esdb_rollout::sim::projections::Run;
 use esdb_rollout::update::event::Event;
 use esdb_rollout::update::state::Body;
-use esdb_rollout_core::aggregate::{Extension, Spec};
+use esdb_rollout_core::aggregate::Spec;
+use esdb_rollout_core::update::event::Kind;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -14,7 +15,7 @@ use super::{
     HISTORIES, Line, STREAM, UPDATE_STATE, compared, engine, entry, event, file, record, recorded, records,
     released_stream, state_after,
 };
-use esdb_rollout_rig::put_spec;
+use esdb_rollout_rig::{feature_types, lifecycle_types, put_spec};
 
 #[test]
 fn every_option_is_accepted_and_validated() {
@@ -60,7 +61,7 @@ fn every_added_event_type_is_accepted_and_validated() {
         !run.state(STREAM).unwrap()["odd"].is_null()
     };
 
-    for name in Extension::TYPES {
+    for name in &Vec::from_iter(feature_types()) {
         let path = file(&format!("../events/added/{name}.json"));
         let example = std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         let example: Value = serde_json::from_slice(&example).unwrap();
@@ -124,12 +125,12 @@ fn added_types_and_fields_are_trusted_only_if_they_decode() {
             };
 
             let decoded = entry(&records[at]);
-            let is_readable = matches!(decoded.recorded.body, Body::Event(_)) || decoded.extension.is_some();
+            let is_readable = decoded.event().is_some();
             assert!(is_readable, "{name}: {data}");
             assert_eq!(projected, folded, "{name}: {data}");
         }
 
-        if Extension::TYPES.contains(&name) {
+        if Event::kind_of(name) == Some(Kind::Feature) {
             records[at].metadata = br#"{"at":"2026-01-01T00:00:00Z"}"#.to_vec();
             assert_eq!(state_after(&records)["status"], "odd", "{name} that no worker wrote");
         }
@@ -241,7 +242,7 @@ fn example_events() -> Vec<Line> {
         }
     }
 
-    assert!(examples.len() >= Event::TYPES.len());
+    assert!(examples.len() >= lifecycle_types().count());
     examples
 }
 

@@ -5,11 +5,12 @@
 
 use jiff::Timestamp;
 
-use super::{Operation, Outcome, Update};
+use super::{Operation, Update};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::reason;
 use crate::domain::reason::NODE_NOT_REACHED;
 use crate::domain::watch::ClusterWatch;
+use crate::update::event::Outcome;
 use crate::update::state::{InHand, State, Step};
 
 /// What the update is doing to a node.

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::{NewEntry, SuspensionPermit};
+use super::SuspensionPermit;
 use crate::domain::auto_scaling::ProcessNames;
 use crate::domain::capacity::{Reservation, WantedPlace};
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId, Revision};
 use crate::domain::scavenge::Scavenge;
 use crate::domain::time::Moment;
 use crate::update::action::Action;
-use crate::update::event::Event;
+use crate::update::event::{Event, HookNames};
 use crate::update::lifecycle::{Proposal, Verdict, Waiting};
 use crate::update::task::Run;
 
@@ -33,7 +33,7 @@ pub struct Directive {
 #[derive(Clone, Debug)]
 pub enum Decision {
     /// Append these events, at exactly the revision that was folded.
-    Record(Vec<NewEntry>),
+    Record(Vec<Event>),
     /// Make a call of the node lifecycle, after the audit.
     Call(Action),
     /// Execute the effect of an intent, once, after the audit.
@@ -45,7 +45,7 @@ pub enum Decision {
 }
 
 impl Decision {
-    pub(super) fn record(entry: impl Into<NewEntry>) -> Self {
+    pub(super) fn record(entry: impl Into<Event>) -> Self {
         Self::Record(vec![entry.into()])
     }
 
@@ -58,9 +58,7 @@ impl From<Proposal> for Decision {
     fn from(proposal: Proposal) -> Self {
         match proposal {
             Proposal::Act(action) => Self::Call(action),
-            Proposal::Record(events, refusal) => {
-                Self::Record(events.into_iter().map(|event| NewEntry::with_refusal(event, refusal.as_ref())).collect())
-            }
+            Proposal::Record(events) => Self::Record(events),
             Proposal::Wait(w) | Proposal::TaskRuns(w) | Proposal::Halted(_, w) | Proposal::CanaryDue(w) => {
                 Self::Wait(w)
             }
@@ -139,7 +137,7 @@ impl fmt::Display for SideEffect {
             Self::RunTask(job) => write!(f, "run command `{}`", job.run.command),
             Self::StartScavenge { node, .. } => write!(f, "start a scavenge on {node}"),
             Self::StopScavenge { node, id } => write!(f, "stop scavenge {id} on {node}"),
-            Self::RunHook(job) => write!(f, "run hook `{}`", super::HookNames::display_name(&job.run.command)),
+            Self::RunHook(job) => write!(f, "run hook `{}`", HookNames::display_name(&job.run.command)),
             Self::Reserve(spec) => write!(f, "reserve {} for {}", spec.instance_type, spec.instance),
             Self::Release(reservations) => write!(f, "cancel capacity reservations ({})", reservations.len()),
         }

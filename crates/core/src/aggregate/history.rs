@@ -1,10 +1,8 @@
 //! An update's events together with their fold, for readers that show both.
 
-use std::collections::BTreeMap;
-
-use super::{Entry, Extension, Refusal, Update, Workloads};
+use super::Update;
 use crate::domain::ids::{NodeName, Revision};
-use crate::update::event::{Event, ForeignChangeSeen};
+use crate::update::event::{Event, ForeignChangeSeen, Refusal};
 use crate::update::lifecycle::describe_change;
 use crate::update::old_streams::refusal_by_text;
 use crate::update::state::{Body, Recorded, State, side_effect};
@@ -15,25 +13,17 @@ pub struct History {
     /// Boxed, because it takes kilobytes, and futures hold several histories.
     pub(super) update: Box<Update>,
     recorded: Vec<Recorded>,
-    extensions: BTreeMap<Revision, Extension>,
-    workloads: BTreeMap<Revision, Workloads>,
 }
 
 impl History {
     /// Adds the next event. A duplicate is ignored.
-    pub fn push(&mut self, entry: Entry) {
-        if entry.recorded.revision < self.next_revision() {
+    pub fn push(&mut self, recorded: Recorded) {
+        if recorded.revision < self.next_revision() {
             return;
         }
 
-        self.update.evolve(&entry);
-        if let Some(extension) = entry.extension {
-            self.extensions.insert(entry.recorded.revision, extension);
-        }
-        if let Some(workloads) = entry.workloads {
-            self.workloads.insert(entry.recorded.revision, workloads);
-        }
-        self.recorded.push(entry.recorded);
+        self.update.evolve(&recorded);
+        self.recorded.push(recorded);
     }
 
     /// The revision from which to continue reading.
@@ -50,19 +40,8 @@ impl History {
         self.update.state()
     }
 
-    /// The events, as the released `decode` reads them.
     pub fn recorded(&self) -> &[Recorded] {
         &self.recorded
-    }
-
-    /// The extension of the event at this revision.
-    pub fn extension(&self, revision: Revision) -> Option<&Extension> {
-        self.extensions.get(&revision)
-    }
-
-    /// The field `workloads` of the event at this revision.
-    pub fn workloads(&self, revision: Revision) -> Option<&Workloads> {
-        self.workloads.get(&revision)
     }
 
     /// Describes each side effect of the node's latest restart, such as a new server version.
@@ -82,28 +61,28 @@ impl History {
     }
 }
 
-/// Describes a `ForeignChangeSeen` event that has this extension.
-pub fn describe_foreign_change(change: &ForeignChangeSeen, extension: Option<&Extension>) -> String {
-    let refused = match extension {
-        Some(Extension::Refused(refusal)) => refusal.describe(&change.what),
-        _ if Refusal::is_reported_as(&change.what) => refusal_by_text(&change.found).describe(&change.what),
-        _ => None,
+/// Describes a `ForeignChangeSeen` event.
+pub fn describe_foreign_change(change: &ForeignChangeSeen) -> String {
+    let refused = match &change.refusal {
+        Some(refusal) => refusal.describe(&change.what),
+        None if Refusal::is_reported_as(&change.what) => refusal_by_text(&change.found).describe(&change.what),
+        None => None,
     };
     refused.unwrap_or_else(|| describe_change(&change.what, &change.found))
 }
 
-impl Extend<Entry> for History {
-    fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
-        for entry in entries {
-            self.push(entry);
+impl Extend<Recorded> for History {
+    fn extend<I: IntoIterator<Item = Recorded>>(&mut self, events: I) {
+        for recorded in events {
+            self.push(recorded);
         }
     }
 }
 
-impl FromIterator<Entry> for History {
-    fn from_iter<I: IntoIterator<Item = Entry>>(entries: I) -> Self {
+impl FromIterator<Recorded> for History {
+    fn from_iter<I: IntoIterator<Item = Recorded>>(events: I) -> Self {
         let mut history = Self::default();
-        history.extend(entries);
+        history.extend(events);
         history
     }
 }

@@ -12,8 +12,6 @@ mod current_node;
 mod decide;
 mod decision;
 mod end_warnings;
-mod events;
-mod failover_events;
 mod features;
 mod fold;
 pub mod follow_up;
@@ -29,26 +27,14 @@ pub use crate::update::manual_resignation::resign_by_hand;
 pub use cluster_sizes::ClusterSizes;
 pub use current_node::{Activity, CurrentNode, Service, means_down};
 pub use decision::*;
-pub use events::*;
-pub use failover_events::*;
-pub use features::auto_scaling::events::*;
 pub use features::auto_scaling::{GroupWatch, RecoverySuspension, SuspensionPermit};
-pub use features::canary::events::*;
 pub use features::canary::{Canary, CanaryWatch};
 pub use features::capacity::ReservationWatch;
-pub use features::capacity::events::*;
-pub use features::commands::events::*;
 pub use features::hooks::HealthWatch;
-pub use features::hooks::events::*;
-pub use features::outages::events::*;
 pub use features::outages::{Outage, OutageWatch};
-pub use features::peer_calls::events::*;
 pub use features::peer_calls::{AcceptedCalls, PeerCallsWatch};
-pub use features::probe::events::*;
 pub use features::probe::{ProbeStatus, ProbeWatch};
 pub use features::scavenge::ScavengePoll;
-pub use features::scavenge::events::*;
-pub use features::workloads::events::*;
 pub use features::workloads::{WorkloadError, WorkloadList, WorkloadRead, WorkloadWatch};
 pub use guard::{StoppedInstances, has_leftover_tag};
 pub use history::{History, describe_foreign_change};
@@ -58,12 +44,12 @@ pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, S
 
 use crate::domain::ids::{Address, UpdateId};
 pub use crate::update::canary::CanarySpec;
-use crate::update::event::Event;
+use crate::update::event::{Event, ManagedNode, NodeEstimate, UpdatePlanned};
 use crate::update::fields::UnusedField;
 pub use crate::update::operation::Operation;
 pub use crate::update::plan::resolved::{Disruption, ResolvedSpec};
 pub use crate::update::spec::{ProbeSpec, Spec};
-use crate::update::state::State;
+use crate::update::state::{Recorded, State};
 
 /// The state of one update: the fold of its stream.
 #[derive(Clone, Debug, Default)]
@@ -102,8 +88,7 @@ pub struct Update {
 
 impl Update {
     /// Folds the next event. A duplicate is ignored.
-    pub fn evolve(&mut self, entry: &Entry) {
-        let Entry { recorded, extension, unused_fields, members, workloads } = entry;
+    pub fn evolve(&mut self, recorded: &Recorded) {
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
@@ -112,12 +97,12 @@ impl Update {
         let event = recorded.event();
         if let Some(request) = recorded.request() {
             self.spec = request.spec.clone();
-            self.unused_fields = unused_fields.clone();
-            self.requested_members = members.clone();
+            self.unused_fields.clone_from(&recorded.request_extras.unused_fields);
+            self.requested_members.clone_from(&recorded.request_extras.members);
         }
 
-        let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
-        let is_applied = fold::evolve_lifecycle(&mut self.state, folded);
+        let folded = fold::Folded { recorded, event };
+        let is_applied = self.state.try_evolve(recorded);
         let retried = self.overrides.retried_gate(folded, &self.state);
 
         // Capacity must be released, groups resumed, and measurements and data losses kept even if the history is
@@ -135,14 +120,14 @@ impl Update {
         }
         self.delays.evolve(folded, &self.state);
         self.silence.evolve(folded);
-        self.workloads.evolve(folded, workloads.as_ref());
+        self.workloads.evolve(folded);
         self.outages.evolve(folded, &self.state);
 
         if !is_applied {
             return;
         }
 
-        if let Some(Extension::Planned(planned)) = extension {
+        if let Some(Event::UpdatePlanned(UpdatePlanned { details: Some(planned), .. })) = event {
             self.seconds_per_node = planned.seconds_per_node;
             self.estimates.clone_from(&planned.estimates);
             self.managed.clone_from(&planned.managed);
@@ -168,7 +153,7 @@ impl Update {
         &self.spec
     }
 
-    /// The node lifecycle, as the released `fold` gives it.
+    /// The node lifecycle.
     pub fn state(&self) -> &State {
         &self.state
     }

@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 
 use super::fold::Folded;
-use super::{
-    DeclaredRestart, Extension, GateName, GroupLeftSuspended, Hook, HookNames, HookStarted, LowPriorityLeader,
-    ManagedNode, Operation, Outcome, ReplicaLeftOut, RestartKind, RestartNotSeen, TaskResult, Update,
-};
+use super::{Operation, Update};
 use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
-use crate::update::event::{CheckOutcome, Event, NodeResult, PlannedCheck};
+use crate::update::event::{
+    CheckOutcome, DeclaredRestart, Event, GateName, GroupLeftSuspended, Hook, HookNames, HookStarted,
+    LowPriorityLeader, ManagedNode, NodeResult, Outcome, PlannedCheck, ReplicaLeftOut, RestartKind, RestartNotSeen,
+    TaskEnded, TaskResult,
+};
 use crate::update::manual_resignation::resign_by_hand;
 use crate::update::plan::data_stays;
 use crate::update::state::{End, Step};
@@ -270,7 +271,7 @@ impl Update {
         if let Some(Event::UpdatePlanned(plan)) = folded.event {
             let warnings = plan.checks.iter().filter_map(|check| warning_of_check(check, &self.spec.operation));
             self.warnings.extend(warnings.take(WARNINGS_MAX));
-        } else if let Some(Extension::PeerCallsAccepted(accepted)) = folded.extension {
+        } else if let Some(Event::PeerCallsAccepted(accepted)) = folded.event {
             self.warnings.retain(|warning| warning.code != reason::PEER_CALLS_DENIED || warning.node != accepted.node);
         } else if let Some(warning) = self.warning_of_event(folded)
             && self.warnings.len() < WARNINGS_MAX
@@ -280,17 +281,15 @@ impl Update {
     }
 
     fn warning_of_event(&self, folded: Folded<'_>) -> Option<Warning> {
-        let (code, node, message) = match (folded.event, folded.extension) {
-            (_, Some(Extension::RestartNotSeen(e))) => {
-                (Code::RESTART_NOT_SEEN, &e.node, self.describe_missing_restart(e))
-            }
-            (_, Some(Extension::PeerCallsDenied(e))) => {
+        let (code, node, message) = match folded.event {
+            Some(Event::RestartNotSeen(e)) => (Code::RESTART_NOT_SEEN, &e.node, self.describe_missing_restart(e)),
+            Some(Event::PeerCallsDenied(e)) => {
                 (Code::PEER_CALLS_DENIED, &e.node, self.describe_denial(&e.node, &e.peer))
             }
-            (_, Some(Extension::GroupLeftSuspended(e))) => {
+            Some(Event::GroupLeftSuspended(e)) => {
                 (Code::GROUP_NOT_RESUMED, &e.node, self.describe_group_left_suspended(e))
             }
-            (_, Some(Extension::GroupSuspensionLifted(e))) => {
+            Some(Event::GroupSuspensionLifted(e)) => {
                 let node = match &self.state.in_hand {
                     Some(current) => &current.node,
                     None => &self.state.plan.as_ref()?.members.first()?.node,
@@ -301,26 +300,24 @@ impl Update {
                 );
                 (Code::GROUP_SUSPENSION_LIFTED, node, message)
             }
-            (_, Some(Extension::ReplicaLeftOut(e))) => {
-                (Code::REPLICA_LEFT_OUT, &e.node, self.describe_replica_left_out(e))
-            }
-            (Some(Event::NodeFailed(e)), _) if e.code == reason::REPLICA_LEFT_OUT => {
+            Some(Event::ReplicaLeftOut(e)) => (Code::REPLICA_LEFT_OUT, &e.node, self.describe_replica_left_out(e)),
+            Some(Event::NodeFailed(e)) if e.code == reason::REPLICA_LEFT_OUT => {
                 (Code::REPLICA_LEFT_OUT, &e.node, e.remedy.clone())
             }
-            (_, Some(Extension::HookSkipped(e))) => {
+            Some(Event::HookSkipped(e)) => {
                 let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };
                 let message = format!("{} was skipped for {}: {}{check}", e.hook.key(), e.node, e.reason);
                 (Code::HOOK_SKIPPED, &e.node, message)
             }
-            (Some(Event::CaughtUp(e)), Some(Extension::CaughtUp(checked))) => {
-                let problem = checked.problem()?;
+            Some(Event::CaughtUp(e)) => {
+                let problem = e.checked_license.as_ref()?.problem()?;
                 (Code::SERVER_LICENSE, &e.node, format!("{} rejoined, but {problem}; check the node's log", e.node))
             }
-            (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(reason::OUTCOME_UNKNOWN) => {
+            Some(Event::TaskEnded(e)) if e.code.as_deref() == Some(reason::OUTCOME_UNKNOWN) => {
                 let message = format!("the outcome of {} on {} is unknown; check the node", e.task, e.node);
                 (Code::OUTCOME_UNKNOWN, &e.node, message)
             }
-            (Some(Event::TaskEnded(e)), Some(Extension::TaskEnded(TaskResult { left_running: Some(id), .. }))) => {
+            Some(Event::TaskEnded(e @ TaskEnded { result: Some(TaskResult { left_running: Some(id), .. }), .. })) => {
                 let message = format!(
                     "scavenge {id} was left running on {}, because this update is not known to have started it; to \
                      stop it: DELETE /admin/scavenge/{id}",
@@ -328,9 +325,9 @@ impl Update {
                 );
                 (Code::SCAVENGE_LEFT_RUNNING, &e.node, message)
             }
-            (_, Some(Extension::Completed(end) | Extension::Failed(end) | Extension::Cancelled(end))) => {
+            Some(event) if event.ends_the_update() => {
                 let LowPriorityLeader { node, priority, preferred, preferred_priority, resign_url } =
-                    &end.low_priority_leader;
+                    event.low_priority_leader()?;
                 let message = format!(
                     "{node} became the leader with priority {priority}, although {preferred} has priority \
                      {preferred_priority}; {}",

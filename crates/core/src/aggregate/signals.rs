@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, HealthWatch, Hook, OutageWatch, PeerCallsWatch,
-    ProbeWatch, RecoveryStart, ReservationWatch, ResolvedSpec, ScavengePoll, Update, WorkloadWatch,
+    CanaryWatch, ClusterSizes, GroupWatch, HealthWatch, OutageWatch, PeerCallsWatch, ProbeWatch, RecoveryStart,
+    ReservationWatch, ResolvedSpec, ScavengePoll, Update, WorkloadWatch,
 };
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
-use crate::update::event::Reason;
+use crate::update::event::{AdoptedGroup, CommandTerms, Hook, Reason};
 use crate::update::limits::backdated;
 use crate::update::observed::{Observed, Survey};
 use crate::update::task::Run;

@@ -1,7 +1,6 @@
 //! Converts between events and their stored form: type, JSON data, JSON metadata and a derived ID.
 
 pub mod access;
-mod entry;
 mod lenient;
 mod limits;
 mod members;
@@ -21,11 +20,12 @@ use crate::domain::words::truncate;
 use crate::ports::{NewEvent, Position, StoredEvent};
 use crate::update::event::{AdmissionEvent, CancelRequested, Event, Kind};
 use crate::update::fields::intended_command;
-use crate::update::state::{Body, Recorded};
+use crate::update::state::{Body, Recorded, RequestExtras};
 
 pub use lenient::read_meant;
 pub use limits::{check_readable, parse_data, parse_metadata};
 pub use members::put_members;
+use members::read_members;
 pub use request::ParsedRequest;
 
 /// The UUIDv5 namespace of derived event IDs.
@@ -130,21 +130,11 @@ pub fn fact_id(
     Uuid::new_v5(&NAMESPACE, format!("{stream}\n{revision}\n{type_name}\n{incarnation}\n{digest}").as_bytes())
 }
 
-/// Encodes facts for the revisions that follow `last`, which is `None` for a new stream.
+/// Encodes facts for the revisions that follow `last`, which is `None` for a new stream. The ID of each is the
+/// causation ID of the next.
 pub fn encode_facts(
     update: UpdateId,
     facts: &[Event],
-    last: Option<(Revision, Uuid)>,
-    writer: &Writer,
-    at: jiff::Timestamp,
-) -> Result<Vec<NewEvent>, EncodeError> {
-    encode_chain(update, facts.iter().map(|fact| (fact.type_name(), event_data(fact))), last, writer, at)
-}
-
-/// Assigns each event its ID, and uses that as the causation ID of the next.
-fn encode_chain(
-    update: UpdateId,
-    facts: impl Iterator<Item = (&'static str, Result<Value, EncodeError>)>,
     last: Option<(Revision, Uuid)>,
     writer: &Writer,
     at: jiff::Timestamp,
@@ -153,8 +143,9 @@ fn encode_chain(
     let mut revision = revision_after(last.map(|(revision, _)| revision));
     let mut cause = last.map(|(_, id)| id);
     let mut events = Vec::new();
-    for (type_name, data) in facts {
-        let data = data?;
+    for fact in facts {
+        let type_name = fact.type_name();
+        let data = event_data(fact)?;
         let id = fact_id(&stream, revision, type_name, writer.incarnation, &data);
         let metadata = metadata(Some(update), cause, writer, at);
         events.push(NewEvent { id, event_type: type_name.to_owned(), data, metadata });
@@ -246,7 +237,14 @@ pub fn encode_supersession(
 /// Decodes an event of an update's stream that was first read at `seen`. Never fails: [`Body`] marks an event that
 /// cannot be decoded.
 pub fn decode(stored: &StoredEvent, seen: Moment) -> Recorded {
-    Recorded { revision: stored.revision, id: stored.id, at: written_at(stored), seen, body: body(stored) }
+    let mut recorded = Recorded::new(stored.revision, stored.id, written_at(stored), seen, body(stored));
+    if recorded.request().is_some()
+        && let Ok(parsed) = ParsedRequest::read(stored.data.clone())
+    {
+        recorded.request_extras =
+            RequestExtras { unused_fields: parsed.unused, members: read_members(&stored.metadata) };
+    }
+    recorded
 }
 
 /// When an event was written, by the writer's clock if the metadata has it, else by the store's.
@@ -297,7 +295,8 @@ fn body(stored: &StoredEvent) -> Body {
     let type_name = shortened(&stored.event_type);
     let unreadable = |problem: String| Body::Unreadable { type_name: type_name.clone(), problem: shortened(&problem) };
 
-    let Some(kind) = Event::kind_of(&stored.event_type) else {
+    let kind = Event::kind_of(&stored.event_type).filter(|kind| is_of_a_worker || *kind != Kind::Feature);
+    let Some(kind) = kind else {
         if is_of_a_worker {
             return Body::Newer { type_name };
         }
@@ -312,11 +311,13 @@ fn body(stored: &StoredEvent) -> Body {
 
     let event = match kind {
         Kind::Command => read_command(stored),
-        Kind::Fact => Event::read(&stored.event_type, stored.data.clone()).map_err(|error| error.to_string()),
+        Kind::Fact | Kind::Feature => {
+            Event::read(&stored.event_type, stored.data.clone()).map_err(|error| error.to_string())
+        }
     };
     match event {
         Ok(event) => Body::Event(Box::new(event)),
-        Err(_) if is_of_a_worker && kind == Kind::Fact => Body::Newer { type_name },
+        Err(_) if is_of_a_worker && kind != Kind::Command => Body::Newer { type_name },
         Err(problem) => unreadable(problem),
     }
 }

@@ -1,7 +1,7 @@
 //! Generates the JSON Schema of the stored events and the lists of `docs/reference/events.md` from the Rust types, and
 //! tests that both files are current.
 
-mod added;
+mod request;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,8 +9,8 @@ use std::path::Path;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-pub(crate) use self::added::SpecFields;
-use crate::aggregate::{Extension, Spec};
+pub(crate) use self::request::SpecFields;
+use crate::aggregate::Spec;
 use crate::update::event::{AdmissionEvent, Event, Kind};
 
 const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test -p esdb-rollout-core codec::schema";
@@ -27,7 +27,7 @@ fn definitions() -> Definitions {
     let events = generator.subschema_for::<Event>();
     let admissions = generator.subschema_for::<AdmissionEvent>();
     assert!(events.get("$ref").is_some() && admissions.get("$ref").is_some(), "both are definitions");
-    added::extended(generator)
+    request::extended(generator)
 }
 
 fn schema(definitions: &Definitions) -> String {
@@ -78,12 +78,16 @@ fn lists(definitions: &Definitions) -> String {
         format!("\n## {title}\n\n{}\n", names.join(", "))
     };
     let events = stored_types(definitions, "Event");
-    let of_kind = |kind| {
-        events.iter().filter(|(n, ..)| Event::kind_of(n).unwrap_or(Kind::Fact) == kind).copied().collect::<Vec<_>>()
+    let of_kind = |is_command| {
+        events
+            .iter()
+            .filter(|(n, ..)| (Event::kind_of(n) == Some(Kind::Command)) == is_command)
+            .copied()
+            .collect::<Vec<_>>()
     };
     [
-        section("Commands", &of_kind(Kind::Command)),
-        section("Facts", &of_kind(Kind::Fact)),
+        section("Commands", &of_kind(true)),
+        section("Facts", &of_kind(false)),
         section("Facts of `updatedCluster-{cluster}`", &stored_types(definitions, "AdmissionEvent")),
     ]
     .concat()
@@ -125,13 +129,6 @@ fn every_field_of_a_request_has_a_description() {
     for (name, schema) in fields(&definitions["UpdateRequested"]).expect("fields") {
         assert!(schema["deprecated"] == true || !description(schema).is_empty(), "{name}");
     }
-}
-
-#[test]
-fn every_type_has_its_schema() {
-    let definitions = definitions();
-    let types: Vec<&str> = stored_types(&definitions, "Event").iter().map(|(name, ..)| *name).collect();
-    assert_eq!(types, [Event::TYPES, Extension::TYPES].concat(), "see the `define` calls in schema/added.rs");
 }
 
 /// Validates a value against a schema: types, enumerated values and required fields.
@@ -211,12 +208,14 @@ fn event_fixtures_match_their_schemas() {
             let mut without = example.unwrap_or_else(|| panic!("no example of {name} has {field}")).clone();
             without.as_object_mut().expect("an object").remove(field);
             let must = required(schema).contains(field.as_str());
-            let reads = if Extension::TYPES.contains(&name) {
-                Extension::read(name, &without).map(drop)
-            } else if Event::TYPES.contains(&name) {
+            let reads = if Event::TYPES.contains(&name) {
                 // A strategy can require further fields, which the schema does not express.
                 if name == "UpdateRequested" {
                     without["strategy"] = Value::Null;
+                }
+                // These two are stored together or not at all.
+                if field == "measuredUntil" {
+                    without.as_object_mut().expect("an object").remove("measuredFrom");
                 }
                 Event::read(name, without).map(drop)
             } else {
@@ -253,7 +252,7 @@ fn the_sample_sets_every_option() {
 #[test]
 fn a_request_for_each_operation_and_option_is_valid_and_a_wrong_one_is_not() {
     let definitions = definitions();
-    for spec in added::specs().into_iter().chain([Spec::with_every_option()]) {
+    for spec in request::specs().into_iter().chain([Spec::with_every_option()]) {
         let mut request = Value::Object(spec.request_fields());
         request["cluster"] = "prod".into();
         assert_valid(&definitions, "UpdateRequested", &request, "a spec");
@@ -286,5 +285,5 @@ fn the_requests_in_the_manual_are_valid_and_show_every_operation() {
             operations.insert(Spec::take(request.as_object_mut().unwrap()).expect(&page).operation.name());
         }
     }
-    assert_eq!(operations, added::specs().iter().map(|spec| spec.operation.name()).collect());
+    assert_eq!(operations, request::specs().iter().map(|spec| spec.operation.name()).collect());
 }

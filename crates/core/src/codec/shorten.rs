@@ -5,22 +5,21 @@
 use serde_json::Value;
 
 use super::limits::is_readable;
-use super::{FREE_TEXT_MAX, truncate};
-use crate::aggregate::{Extension, NewEntry, WorkloadFields};
+use super::{FREE_TEXT_MAX, event_data, truncate};
 use crate::update::event::Event;
 
 /// The fields that hold messages for people.
 const MESSAGES: [&str; 7] = ["detail", "found", "leftIn", "output", "reason", "remedy", "wanted"];
 
-impl NewEntry {
-    /// The entry with as much of its optional detail as every release can read.
+impl Event {
+    /// The event with as much of its optional detail as every release can read.
     pub fn within_limits(self) -> Self {
         self.shortened().unwrap_or(self)
     }
 
-    /// `None` if the entry fits as it is, or cannot be shortened.
+    /// `None` if the event fits as it is, or cannot be shortened.
     fn shortened(&self) -> Option<Self> {
-        let mut data = self.data().ok()?;
+        let mut data = event_data(self).ok()?;
         if is_readable(&data) {
             return None;
         }
@@ -30,14 +29,7 @@ impl NewEntry {
             }
         }
 
-        let type_name = self.type_name();
-        let workloads = WorkloadFields::read(type_name, &data).ok()?;
-        let extension = Extension::read(type_name, &data).ok()?;
-        let entry = match self.event() {
-            Some(_) => Self::Released(Box::new(Event::read(type_name, data).ok()?), extension),
-            None => Self::Added(extension?),
-        };
-        Some(entry.with_workloads(workloads))
+        Event::read(self.type_name(), data).ok()
     }
 }
 
@@ -95,7 +87,7 @@ mod tests {
     use super::*;
 
     fn within_limits(type_name: &str, data: Value) -> Value {
-        let data = NewEntry::from(Event::read(type_name, data).unwrap()).within_limits().data().unwrap();
+        let data = event_data(&Event::read(type_name, data).unwrap().within_limits()).unwrap();
         assert!(is_readable(&data));
         data
     }
@@ -117,7 +109,7 @@ mod tests {
         let order = vec!["esdb-1"; 11_000];
         let plan = json!({ "voters": 3, "members": [], "order": order, "checks": [], "digest": "e" });
 
-        let data = NewEntry::from(Event::read("UpdatePlanned", plan).unwrap()).within_limits().data().unwrap();
+        let data = event_data(&Event::read("UpdatePlanned", plan).unwrap().within_limits()).unwrap();
         assert!(!is_readable(&data));
         assert_eq!(data["order"], json!(order));
     }

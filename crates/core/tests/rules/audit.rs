@@ -176,6 +176,7 @@ fn recorded(revision: u64, seen: Moment, event: Event) -> Recorded {
         at: jiff::Timestamp::UNIX_EPOCH,
         seen,
         body: Body::Event(Box::new(event)),
+        request_extras: Default::default(),
     }
 }
 
@@ -456,6 +457,15 @@ fn next_step(state: &State, observed: &Observed<'_>, now: Moment) -> Proposal {
     propose(state, &spec_of(state), added, observed, now)
 }
 
+/// An event's data, without the refusal that repeats its `found`.
+fn outlined_data(event: &Event) -> serde_json::Value {
+    let mut event = event.clone();
+    if let Event::ForeignChangeSeen(change) = &mut event {
+        change.refusal = None;
+    }
+    serde_json::to_value(event).unwrap()["data"].take()
+}
+
 fn spec_of(state: &State) -> ResolvedSpec {
     state.request.as_ref().map(|request| request.spec.clone().into()).unwrap_or_default()
 }
@@ -483,7 +493,7 @@ fn a_pause_or_cancellation_aborts_a_pending_stop() {
     assert!(stops(&s), "{:?}", s.next());
 
     s.events.push(("PauseRequested", json!({})));
-    assert!(matches!(s.next(), Proposal::Record(f, _) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
+    assert!(matches!(s.next(), Proposal::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
 
     s.events.push(("UpdatePaused", json!({})));
     assert!(s.next().waiting().is_some_and(|w| w.code == "stopCalledOff"), "{:?}", s.next());
@@ -499,13 +509,12 @@ fn an_expired_stop_intent_is_retried_or_aborted_even_if_the_node_is_unresponsive
     let mut s = Scenario { silent: vec![0], polls: DOWN, fence: false, ..valid() };
     let expired = IntentInHand { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None };
     s.intent = Some(expired);
-    let is_retried =
-        |next| matches!(next, Proposal::Record(f, _) if matches!(f[..], [Event::InstanceStopRequested(_)]));
+    let is_retried = |next| matches!(next, Proposal::Record(f) if matches!(f[..], [Event::InstanceStopRequested(_)]));
     assert!(is_retried(s.next()), "{:?}", s.next());
 
     s.events.push(("CancelRequested", json!({})));
     let is_aborted = |next: Proposal| match next {
-        Proposal::Record(facts, _) => {
+        Proposal::Record(facts) => {
             matches!(&facts[..], [Event::ForeignChangeSeen(f)] if (&*f.what, &*f.found) == (STOP_NOT_DONE, TURNED_BACK))
         }
         _ => false,
@@ -532,13 +541,13 @@ fn a_start_that_was_not_called_has_not_failed() {
 
     // An expired intent is retried. The slow event store is also reported.
     s.intent = Some(read_back(ago(6)));
-    let Proposal::Record(facts, _) = s.next() else { panic!("{:?}", s.next()) };
+    let Proposal::Record(facts) = s.next() else { panic!("{:?}", s.next()) };
     assert!(matches!(facts[..], [Event::TypeModificationRequested(_), Event::StepDelayed(_)]), "{facts:?}");
 
     // The same description after a call does show a failure.
     s.intent.as_mut().unwrap().called = Some((ago(1), None));
     assert!(
-        matches!(s.next(), Proposal::Record(f, _) if matches!(f[..], [Event::InstanceStartFailed(_)])),
+        matches!(s.next(), Proposal::Record(f) if matches!(f[..], [Event::InstanceStartFailed(_)])),
         "{:?}",
         s.next()
     );
@@ -566,7 +575,7 @@ fn node_recovery_comes_before_acknowledging_commands() {
     s.silent = vec![0];
     s.intent = None;
     assert!(
-        matches!(s.next(), Proposal::Record(f, _) if matches!(f[..], [Event::TypeModificationRequested(_)])),
+        matches!(s.next(), Proposal::Record(f) if matches!(f[..], [Event::TypeModificationRequested(_)])),
         "{:?}",
         s.next()
     );
@@ -584,7 +593,7 @@ fn node_recovery_comes_before_acknowledging_commands() {
     // Commands are acknowledged while the node's recovery only has to wait.
     s.store = StoreSeen::default();
     s.instance_state = InstanceState::Stopping;
-    assert!(matches!(s.next(), Proposal::Record(f, _) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
+    assert!(matches!(s.next(), Proposal::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
 }
 
 /// Marks cases that the pre-stop checks reject but the audit does not. The audit deliberately checks fewer conditions.
@@ -727,7 +736,7 @@ fn a_node_that_was_down_for_long_is_given_time_to_catch_up() {
     for (seconds_since_rejoin, is_stalled) in [(1, false), (700, true)] {
         let next = scenario.next_after(seconds_since_rejoin, &watch);
         assert_eq!(
-            matches!(next, Proposal::Record(..)),
+            matches!(next, Proposal::Record(_)),
             is_stalled,
             "{seconds_since_rejoin} s after it rejoined: {next:?}"
         );
@@ -740,7 +749,7 @@ fn a_slow_catch_up_parks_after_the_node_timeout() {
         let mut scenario = catching_up();
         scenario.request_mut()["nodeTimeoutSeconds"] = json!(limit);
         let next = scenario.next_after(seconds_since_rejoin, &scenario.observations(None));
-        assert_eq!(matches!(next, Proposal::Record(..)), parks, "{seconds_since_rejoin} s of {limit}: {next:?}");
+        assert_eq!(matches!(next, Proposal::Record(_)), parks, "{seconds_since_rejoin} s of {limit}: {next:?}");
     }
 }
 
@@ -769,7 +778,7 @@ fn a_replica_that_is_down_is_selected_first() {
             next_step(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
         });
 
-        let Proposal::Record(facts, _) = &next else { panic!("{next:?}") };
+        let Proposal::Record(facts) = &next else { panic!("{next:?}") };
         assert!(matches!(&facts[..], [Event::NodeSelected(selected)] if selected.node == name(down)), "{next:?}");
     }
 }
@@ -787,7 +796,7 @@ fn a_crash_looping_node_parks_the_update() {
         }
 
         let next = scenario.next_after(1, &watch);
-        assert_eq!(matches!(next, Proposal::Record(..)), parks, "{starts} starts: {next:?}");
+        assert_eq!(matches!(next, Proposal::Record(_)), parks, "{starts} starts: {next:?}");
     }
 }
 
@@ -806,7 +815,7 @@ fn a_restored_priority_needs_a_refreshed_gossip_entry() {
         let restoring = calling(Call::SetPriority { address: address(1), priority: 3 }, LEADER, &facts);
         let mut scenario = Scenario { refreshed, priority: 3, ..restoring };
         scenario.intent.as_mut().unwrap().called = Some((ago(1), None));
-        assert_eq!(matches!(scenario.next(), Proposal::Record(..)), is_restored, "{:?}", scenario.next());
+        assert_eq!(matches!(scenario.next(), Proposal::Record(_)), is_restored, "{:?}", scenario.next());
     }
 }
 
@@ -826,7 +835,7 @@ fn a_tag_is_confirmed_by_two_recent_descriptions() {
             next_step(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
         });
         assert_eq!(
-            matches!(next, Proposal::Record(..)),
+            matches!(next, Proposal::Record(_)),
             is_confirmed,
             "{times} times, {apart} s apart, {age} s ago: {next:?}"
         );

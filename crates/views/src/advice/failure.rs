@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::advice::notices::canary::{is_left_leading, measurements};
 use crate::advice::notices::notice::Notice;
 use crate::advice::steps::{Action, Step};
-use crate::aggregate::{Canary, CanarySelected, History, Operation, Outcome, resign_by_hand};
+use crate::aggregate::{Canary, History, Operation, resign_by_hand};
 use crate::domain::ec2::lacks_capacity;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::reason;
@@ -18,7 +18,7 @@ use crate::recorded::task_failure::TaskFailure;
 use crate::summary::progress::Progress;
 use crate::text::names;
 use crate::text::operation::on_node;
-use crate::update::event::{Event, UpdateRequested};
+use crate::update::event::{CanarySelected, Event, Outcome, UpdateRequested};
 use crate::update::state::{End, FirstFailure, State};
 
 /// What a suggested command has in place of an instance type that the user must choose.

@@ -8,13 +8,13 @@ use uuid::Uuid;
 use crate::advice::account::Account;
 use crate::advice::cluster::Status;
 use crate::advice::final_alerts::final_alerts;
-use crate::aggregate::{Extension, History};
+use crate::aggregate::History;
 use crate::domain::auto_scaling::REPLACING_PROCESSES;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::DATA_LOST;
-use crate::update::event::{NodeResult, Role};
+use crate::update::event::{Event, NodeResult, Role, UpdatePlanned};
 use crate::update::plan::UNIDENTIFIED_VOTER;
-use crate::update::state::End;
+use crate::update::state::{End, Recorded};
 
 /// Processes, by the name of their Auto Scaling group.
 type Processes = BTreeMap<String, BTreeSet<String>>;
@@ -59,17 +59,19 @@ impl Findings {
 
     /// Adds what the update has recorded about Auto Scaling groups.
     fn add_groups(&mut self, history: &History) {
-        for extension in history.recorded().iter().filter_map(|event| history.extension(event.revision)) {
-            match extension {
-                Extension::Planned(e) => self.adopted.extend(e.adopted_groups.iter().map(|a| a.group.clone())),
-                Extension::GroupObserved(e) => {
+        for event in history.recorded().iter().filter_map(Recorded::event) {
+            match event {
+                Event::UpdatePlanned(UpdatePlanned { details: Some(e), .. }) => {
+                    self.adopted.extend(e.adopted_groups.iter().map(|a| a.group.clone()))
+                }
+                Event::GroupObserved(e) => {
                     let active = REPLACING_PROCESSES.map(String::from).into_iter().filter(|p| !e.suspended.contains(p));
                     self.active.entry(e.group.clone()).or_default().extend(active);
                 }
-                Extension::GroupResumed(e) => {
+                Event::GroupResumed(e) => {
                     self.active.entry(e.group.clone()).or_default().extend(e.processes.clone());
                 }
-                Extension::GroupLeftSuspended(e) => {
+                Event::GroupLeftSuspended(e) => {
                     self.left_suspended.entry(e.group.clone()).or_default().extend(e.processes.clone());
                 }
                 _ => {}

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::advice::cluster::Status;
 use crate::advice::notices::notice::{Notice, Severity};
-use crate::aggregate::{Activity, CurrentNode, GateName, History, resign_by_hand};
+use crate::aggregate::{Activity, CurrentNode, History, resign_by_hand};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason;
@@ -20,7 +20,7 @@ pub use crate::text::commands::apply_command;
 use crate::text::commands::{CHECK_THE_DATA, approve_command, resume_command, start_command};
 use crate::text::gate::Override;
 use crate::text::{plain, quoted};
-use crate::update::event::Gate;
+use crate::update::event::{Gate, GateName};
 use crate::update::state::State;
 
 /// For this long after a resize has ended, the new type is a suspect if a voter fails.

@@ -2,12 +2,12 @@
 
 use jiff::Timestamp;
 
-use crate::aggregate::{Canary, History, LeaderMeasured, Update};
+use crate::aggregate::{Canary, History, Update};
 use crate::domain::disk::gigabytes;
 use crate::domain::writes::milliseconds;
 use crate::recorded::events;
 use crate::text::seconds_between;
-use crate::update::event::Event;
+use crate::update::event::{Event, LeaderMeasured};
 
 /// The seconds that are still to be measured, including the baseline. Zero after the verdict.
 pub(crate) fn seconds_left(history: &History, now: Timestamp) -> f64 {

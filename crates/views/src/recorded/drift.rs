@@ -9,10 +9,11 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::aggregate::{ManagedNode, Update};
+use crate::aggregate::Update;
 use crate::domain::ids::{InstanceId, InstanceType, NodeName};
 use crate::domain::survey_details::STACK_ADVICE;
 use crate::text::plain;
+use crate::update::event::ManagedNode;
 use crate::update::state::End;
 
 /// What to change outside esdb-rollout so that it agrees with the instances.

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::aggregate::{Extension, History, Outcome};
+use crate::aggregate::History;
 use crate::domain::ids::NodeName;
-use crate::update::event::{Event, Role};
-use crate::update::state::Body;
+use crate::update::event::{Event, Outcome, Role};
+use crate::update::state::Recorded;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RecordedLeaders {
@@ -25,13 +25,8 @@ impl RecordedLeaders {
             leaders.elect(&planned.node);
         }
 
-        for recorded in history.recorded() {
-            if let Body::Event(event) = &recorded.body {
-                leaders.evolve(event);
-            }
-            if let Some(extension) = history.extension(recorded.revision) {
-                leaders.evolve_by_extension(extension);
-            }
+        for event in history.recorded().iter().filter_map(Recorded::event) {
+            leaders.evolve(event);
         }
         leaders
     }
@@ -53,17 +48,11 @@ impl RecordedLeaders {
             }
             Event::InstanceStopRequested(stop) if self.last.as_ref() == Some(&stop.node) => self.last = None,
             Event::ResignationRequested(_) => self.last = None,
-            _ => {}
-        }
-    }
-
-    fn evolve_by_extension(&mut self, extension: &Extension) {
-        match extension {
-            Extension::ElectionEnded(end) if end.outcome == Outcome::Succeeded => self.elect(&end.node),
-            Extension::CanaryStarted(canary) => self.elect(&canary.node),
-            Extension::CanaryReplaced(successor) => self.elect(&successor.node),
-            Extension::MemberDown(down) if self.last.as_ref() == Some(&down.node) => self.last = None,
-            Extension::ElectionRequested(_) | Extension::QuorumLost(_) => self.last = None,
+            Event::ElectionEnded(end) if end.outcome == Outcome::Succeeded => self.elect(&end.node),
+            Event::CanaryStarted(canary) => self.elect(&canary.node),
+            Event::CanaryReplaced(successor) => self.elect(&successor.node),
+            Event::MemberDown(down) if self.last.as_ref() == Some(&down.node) => self.last = None,
+            Event::ElectionRequested(_) | Event::QuorumLost(_) => self.last = None,
             _ => {}
         }
     }

@@ -29,7 +29,7 @@ use serde::Deserialize;
 use crate::domain::ids::NodeName;
 use crate::text::seconds_between;
 use crate::update::event::{Event, PlannedMember};
-use crate::update::state::{Body, Recorded, State, node_of};
+use crate::update::state::{Body, Recorded, State};
 
 /// The period in which a node was the current node. `to` is `None` while it still is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -57,7 +57,7 @@ pub(crate) fn events(history: &[Recorded]) -> impl DoubleEndedIterator<Item = (&
 pub fn spans(history: &[Recorded]) -> BTreeMap<NodeName, Span> {
     let mut spans: BTreeMap<NodeName, Span> = BTreeMap::new();
     for (recorded, event) in events(history) {
-        let node = node_of(event);
+        let node = event.node();
         if let (Event::NodeSelected(_), Some(node)) = (event, node) {
             spans.insert(node.clone(), Span { from: recorded.at, to: None });
         }

@@ -3,7 +3,7 @@
 //! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
 //! matching what those releases wrote, whatever the current wording is.
 
-use crate::aggregate::{Extension, History};
+use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::recorded::events;
 use crate::update::event::{Event, Evidence};
@@ -12,9 +12,7 @@ use crate::update::state::State;
 
 /// Whether the update was accepted by a worker that recorded none of the added fields.
 pub fn lacks_added_fields(history: &History) -> bool {
-    let accepted = events(history.recorded()).find(|(_, event)| matches!(event, Event::UpdateAccepted(_)));
-    let added_fields = accepted.and_then(|(recorded, _)| history.extension(recorded.revision));
-    !matches!(added_fields, Some(Extension::Accepted(_)))
+    !events(history.recorded()).any(|(_, event)| matches!(event, Event::UpdateAccepted(e) if e.spec.is_some()))
 }
 
 /// The nodes that the text of the current park or delay reports as unresponsive.

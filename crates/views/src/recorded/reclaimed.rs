@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::aggregate::{Extension, History, Outcome};
+use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::scavenge::reclaimed;
+use crate::update::event::{Event, Outcome};
 
 pub(crate) struct Totals {
     /// The totals of the cluster and of each node, in words.
@@ -18,7 +19,7 @@ pub(crate) fn totals(history: &History) -> Option<Totals> {
     // A node's total is `None` if one of its runs did not report its bytes.
     let mut nodes: BTreeMap<&NodeName, Option<i64>> = BTreeMap::new();
     for recorded in history.recorded() {
-        let Some(Extension::ScavengeEnded(run)) = history.extension(recorded.revision) else { continue };
+        let Some(Event::ScavengeEnded(run)) = recorded.event() else { continue };
         let never_ran = run.scavenge_id.is_none() && run.outcome != Outcome::Unknown;
         let bytes = run.bytes_freed.or(never_ran.then_some(0));
         let total = nodes.entry(&run.node).or_insert(Some(0));

@@ -1,6 +1,6 @@
 //! EC2's explanation of a failed instance start. The folded state keeps only the error code.
 
-use crate::aggregate::{Extension, History};
+use crate::aggregate::History;
 use crate::domain::ids::Revision;
 use crate::recorded::events;
 use crate::recorded::old_streams::ec2_message_by_text;
@@ -25,12 +25,15 @@ impl<'a> StartError<'a> {
 
     fn last_before(history: &'a History, limit: Revision) -> Option<Self> {
         let mut earlier = events(history.recorded()).rev().filter(|(recorded, _)| recorded.revision < limit);
-        let (revision, failure) = earlier.find_map(|(recorded, event)| {
-            if let Event::InstanceStartFailed(failure) = event { Some((recorded.revision, failure)) } else { None }
-        })?;
-        let message = match history.extension(revision) {
-            Some(Extension::StartFailed(explanation)) => &explanation.ec2_message,
-            _ => ec2_message_by_text(&failure.code, &failure.observed)?,
+        let failure =
+            earlier.find_map(
+                |(_, event)| {
+                    if let Event::InstanceStartFailed(failure) = event { Some(failure) } else { None }
+                },
+            )?;
+        let message = match &failure.ec2_message {
+            Some(message) => message,
+            None => ec2_message_by_text(&failure.code, &failure.observed)?,
         };
         Some(Self { code: &failure.code, message })
     }

@@ -4,11 +4,11 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::aggregate::{Outcome, Update};
+use crate::aggregate::Update;
 use crate::domain::ids::NodeName;
 use crate::text::operation::on_node;
 use crate::text::screen::{Screen, Text};
-use crate::update::event::NodeResult;
+use crate::update::event::{NodeResult, Outcome};
 
 /// An unsuccessful last run of a node's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -493,6 +493,8 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
             nodes: vec![],
             elections: 0,
             not_running: vec!["esdb-2".into()],
+            low_priority_leader: None,
+            workloads: None,
         });
         let progress = builder.progress();
         assert_eq!((progress.verdict, progress.nodes[0].seconds.total), ("failed", 30.0));
@@ -535,7 +537,13 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         assert_eq!(node.seconds, PhaseSeconds { prepare: 1.0, stop: 7.0, total: 8.0, ..PhaseSeconds::default() });
         assert!(progress.headline().ends_with("0 of 1 done"), "{}", progress.headline());
         assert!(!progress.to_string().contains("NOT RUNNING"), "{progress}");
-        builder.push(UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() });
+        builder.push(UpdateParked {
+            code: "x".into(),
+            found: "y".into(),
+            remedy: "z".into(),
+            gate: None,
+            unresponsive: Vec::new(),
+        });
         assert!(
             builder.progress().to_string().contains("NOT RUNNING: esdb-2, as last recorded\n"),
             "{}",
@@ -547,7 +555,13 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
     fn an_unreachable_node_is_not_reported_as_down() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(300);
-        let parked = |code: &str| UpdateParked { code: code.into(), found: "x".into(), remedy: "y".into() };
+        let parked = |code: &str| UpdateParked {
+            code: code.into(),
+            found: "x".into(),
+            remedy: "y".into(),
+            gate: None,
+            unresponsive: Vec::new(),
+        };
         builder.push(parked(NODE_NOT_REACHED));
         assert_eq!((builder.progress().verdict, builder.progress().warns_of_down_nodes()), ("parked", false));
         builder.push(parked("nodeSilent"));
@@ -560,7 +574,16 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         builder.select("esdb-2", Role::Follower).advance(7).push(CancelRequested::default());
         let (by, why) = (None, None);
         builder
-            .push(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] })
+            .push(UpdateCancelled {
+                by,
+                why,
+                seconds: 8.0,
+                nodes: vec![],
+                elections: 0,
+                not_running: vec![],
+                low_priority_leader: None,
+                workloads: None,
+            })
             .advance(500);
         assert_eq!(builder.progress().nodes[0].seconds.total, 7.0);
     }

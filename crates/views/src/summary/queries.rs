@@ -157,7 +157,7 @@ mod tests {
         let probed = |gap: f64, limit_seconds| {
             let mut writes = ProbedWrites::default();
             (writes.acknowledged, writes.longest_gap_seconds) = (100, gap);
-            WritesProbed { by: "web-1".into(), writes, limit_seconds }
+            WritesProbed { by: "web-1".into(), writes, limit_seconds, interval: None }
         };
         let last = |builder: &HistoryBuilder| {
             let overview = builder.progress();
@@ -210,7 +210,16 @@ mod tests {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).push(RollbackRequested::default()).push(back("esdb-2"));
         let (by, why) = (None, None);
-        builder.push(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] });
+        builder.push(UpdateCancelled {
+            by,
+            why,
+            seconds: 8.0,
+            nodes: vec![],
+            elections: 0,
+            not_running: vec![],
+            low_priority_leader: None,
+            workloads: None,
+        });
         let ended = builder.progress();
         let expected_line =
             "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, with all nodes running\n";

@@ -43,7 +43,13 @@ mod tests {
             builder.progress().verdict()
         };
         let planned = HistoryBuilder::planned;
-        let parked = UpdateParked { code: "x".into(), found: "y".into(), remedy: "z".into() };
+        let parked = UpdateParked {
+            code: "x".into(),
+            found: "y".into(),
+            remedy: "z".into(),
+            gate: None,
+            unresponsive: Vec::new(),
+        };
         let failed = UpdateFailed {
             code: "x".into(),
             remedy: "z".into(),
@@ -51,9 +57,19 @@ mod tests {
             nodes: vec![],
             elections: 0,
             not_running: vec![],
+            low_priority_leader: None,
+            workloads: None,
         };
-        let cancelled =
-            UpdateCancelled { by: None, why: None, seconds: 1.0, nodes: vec![], elections: 0, not_running: vec![] };
+        let cancelled = UpdateCancelled {
+            by: None,
+            why: None,
+            seconds: 1.0,
+            nodes: vec![],
+            elections: 0,
+            not_running: vec![],
+            low_priority_leader: None,
+            workloads: None,
+        };
         let rejected = UpdateRejected { reasons: vec![] };
 
         assert_eq!(after(planned(), vec![]), Verdict::Running);

@@ -1,11 +1,11 @@
 //! Wording for operations and their options.
 
-use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
+use crate::aggregate::{Operation, Spec, Update};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::reason::MISSING_MEMBER;
 use crate::domain::scavenge::Scavenge;
 use crate::text::{names, quoted, short_seconds};
-use crate::update::event::{CheckOutcome, PlannedCheck, UpdatePlanned, UpdateRequested};
+use crate::update::event::{CheckOutcome, Outcome, PlannedCheck, ScavengeStep, UpdatePlanned, UpdateRequested};
 use crate::update::operation::wanted_types;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.

@@ -69,7 +69,7 @@ impl Driver {
         tracing::warn!(action, violations, "call blocked: it would violate a safety rule");
 
         if let Decision::Record(entries) = self.aggregate.after_failed_audit(&action, &violations, &self.inputs(), now)
-            && let NextIteration::Again = self.record_entries(entries).await
+            && let NextIteration::Again = self.record_all(entries).await
         {
             return NextIteration::Again;
         }

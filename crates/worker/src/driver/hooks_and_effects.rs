@@ -6,13 +6,14 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 use super::Driver;
-use crate::aggregate::{CommandJob, CommandReport, EffectReport, Execution, Hook, Operation, SideEffect, WorkerSetup};
+use crate::aggregate::{CommandJob, CommandReport, EffectReport, Execution, Operation, SideEffect, WorkerSetup};
 use crate::commands::{AroundNode, Job, RunResult};
 use crate::domain::capacity::Reservation;
 use crate::domain::time::Moment;
 use crate::perform::{self, ec2, node_call};
 use crate::resolve::resolve_spec;
 use crate::update::action::CallOutcome;
+use crate::update::event::Hook;
 
 /// The timeout of a hook that is not a configured command, such as a URL.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);

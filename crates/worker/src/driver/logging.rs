@@ -4,29 +4,24 @@ use std::time::Duration;
 
 use tracing::Level;
 
-use crate::aggregate::{Extension, NewEntry, Outcome};
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::domain::time::Moment;
-use crate::update::event::Event;
+use crate::update::event::{Event, GroupResumed, GroupSuspended, GroupSuspensionRestored, HookEnded, Outcome};
 use crate::update::lifecycle::Waiting;
-use crate::update::state::{State, node_of};
-use crate::views::timeline::extended_essence;
+use crate::update::state::State;
+use crate::views::timeline::essence;
 
 /// An ordinary wait is logged only after this long, because most waits end within seconds.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 
 /// Logs a recorded event with its timeline summary, at a level that matches its severity.
-fn log_recorded(entry: &NewEntry) {
-    let (fact, node, level) = match (entry.event(), entry.extension()) {
-        (Some(event), _) => (event.type_name(), node_of(event), level_of_event(event)),
-        (None, Some(added)) => (added.type_name(), added.node(), level_of_extension(added)),
-        (None, None) => return,
-    };
-    let node = node.map(NodeName::as_str);
-    let what = extended_essence(entry.event(), entry.extension());
+fn log_recorded(event: &Event) {
+    let fact = event.type_name();
+    let node = event.node().map(NodeName::as_str);
+    let what = essence(event);
 
-    match level {
+    match level_of_event(event) {
         Level::ERROR => tracing::error!(fact, node, what, "recorded"),
         Level::WARN => tracing::warn!(fact, node, what, "recorded"),
         _ => tracing::info!(fact, node, what, "recorded"),
@@ -46,22 +41,21 @@ fn level_of_event(event: &Event) -> Level {
         | Event::ForeignChangeSeen(_)
         | Event::InstanceStartFailed(_)
         | Event::UpdateRejected(_) => Level::WARN,
+        Event::HookEnded(HookEnded { outcome, .. })
+        | Event::GroupSuspended(GroupSuspended { outcome, .. })
+        | Event::GroupSuspensionRestored(GroupSuspensionRestored { outcome, .. })
+        | Event::GroupResumed(GroupResumed { outcome, .. })
+            if *outcome != Outcome::Succeeded =>
+        {
+            Level::WARN
+        }
+        Event::HealthChanged(changed) if !changed.healthy => Level::WARN,
+        Event::GroupSuspensionLifted(_)
+        | Event::GroupLeftSuspended(_)
+        | Event::HookSkipped(_)
+        | Event::RestartNotSeen(_) => Level::WARN,
         _ => Level::INFO,
     }
-}
-
-fn level_of_extension(added: &Extension) -> Level {
-    let is_warning = match added {
-        Extension::HookEnded(ended) => ended.outcome != Outcome::Succeeded,
-        Extension::GroupSuspended(e) => e.outcome != Outcome::Succeeded,
-        Extension::GroupSuspensionRestored(e) => e.outcome != Outcome::Succeeded,
-        Extension::GroupResumed(e) => e.outcome != Outcome::Succeeded,
-        Extension::GroupSuspensionLifted(_) | Extension::GroupLeftSuspended(_) => true,
-        Extension::HealthChanged(changed) => !changed.healthy,
-        Extension::HookSkipped(_) | Extension::RestartNotSeen(_) => true,
-        _ => false,
-    };
-    if is_warning { Level::WARN } else { Level::INFO }
 }
 
 /// Remembers what was logged, to suppress repeats.
@@ -106,16 +100,14 @@ impl WaitLog {
     }
 
     /// Logs newly recorded events, and resets the state so that the next wait is logged again.
-    pub fn log_recorded_events(&mut self, facts: &[NewEntry]) {
+    pub fn log_recorded_events(&mut self, facts: &[Event]) {
         for fact in facts {
             log_recorded(fact);
         }
 
         self.last_logged = None;
         self.waits = None;
-        self.operator_logged = facts
-            .iter()
-            .filter_map(NewEntry::event)
-            .any(|event| matches!(event, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
+        self.operator_logged =
+            facts.iter().any(|event| matches!(event, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
     }
 }

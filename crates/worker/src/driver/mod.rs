@@ -261,7 +261,7 @@ impl Driver {
         }
 
         match decision {
-            Decision::Record(entries) => self.record_entries(entries).await,
+            Decision::Record(entries) => self.record_all(entries).await,
             decision @ (Decision::Call(_) | Decision::Execute(_)) => self.audit_and_execute(decision).await,
             Decision::Wait(waiting) => self.wait(&waiting),
             Decision::Done(Verdict::Ended) => self.finish().await,

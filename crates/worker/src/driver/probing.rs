@@ -7,14 +7,14 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::Driver;
-use crate::aggregate::{ProbeInterval, ProbeRate, ProbeStatus, ProbeWatch};
+use crate::aggregate::{ProbeRate, ProbeStatus, ProbeWatch};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
 use crate::ports::EventLog;
 use crate::probe::{Probe, name_of_worker};
 use crate::probe_consent::probe_needs_consent;
 use crate::probe_reports::ReportListener;
-use crate::update::event::{Event, WritesProbed};
+use crate::update::event::{Event, ProbeInterval, WritesProbed};
 use crate::update::state::{Body, Recorded};
 
 #[derive(Default)]
@@ -206,6 +206,7 @@ fn add_unrecorded(watch: &mut ProbeWatch, by: String, writes: &ProbedWrites, lim
         by: by.clone(),
         writes: ProbedWrites::default(),
         limit_seconds,
+        interval: None,
     });
     let has_longest_gap = unrecorded.writes.add(writes);
     if has_longest_gap {

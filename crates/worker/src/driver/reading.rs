@@ -3,13 +3,13 @@
 use std::ops::ControlFlow;
 
 use super::{Driver, NextIteration, READ_INTERVAL};
-use crate::aggregate::Entry;
 use crate::discovery::GracePeriod;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::last_error::LastError;
 use crate::ports::ReadError;
 use crate::store::{Page, read_page};
+use crate::update::state::Recorded;
 
 /// The driver's progress in reading the stream.
 #[derive(Debug, Default)]
@@ -139,7 +139,7 @@ impl Driver {
         loop {
             let last = self.aggregate.state().last_revision();
             let Page { events, is_last } = read_page(&*self.worker.log, self.update, last, seen).await?;
-            self.fold_entries(events);
+            self.fold_events(events);
             if is_last {
                 return Ok(());
             }
@@ -147,16 +147,15 @@ impl Driver {
     }
 
     /// Folds events that directly follow the last folded one.
-    pub(super) fn fold_entries(&mut self, entries: Vec<Entry>) {
-        for entry in &entries {
-            let recorded = &entry.recorded;
-            self.aggregate.evolve(entry);
-            if entry.recorded.request().is_some() {
+    pub(super) fn fold_events(&mut self, events: Vec<Recorded>) {
+        for recorded in &events {
+            self.aggregate.evolve(recorded);
+            if recorded.request().is_some() {
                 self.signals.setup = self.setup();
             }
             self.note_recorded_writes(recorded);
-            if let Some(extension) = &entry.extension {
-                self.signals.outages.note_recorded(extension, &self.aggregate);
+            if let Some(event) = recorded.event() {
+                self.signals.outages.note_recorded(event, &self.aggregate);
             }
             if let Some(first_sent) = self.intent.folded(recorded, self.aggregate.state()) {
                 self.signals.attempts.appended(recorded.revision, first_sent);

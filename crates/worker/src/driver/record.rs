@@ -3,23 +3,24 @@
 use uuid::Uuid;
 
 use super::{Driver, NextIteration};
-use crate::aggregate::{Entry, NewEntry};
 use crate::backoff::{APPEND_RETRY_DELAY, REFUSED_RETRY_DELAY};
+use crate::codec::encode_facts;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::ports::{AppendError, Expected};
 use crate::update::event::Event;
 use crate::update::limits::ACT_WINDOW;
+use crate::update::state::Recorded;
 
 impl Driver {
-    /// Appends one event of a released type.
+    /// Appends one event.
     pub(super) async fn record(&mut self, event: impl Into<Event>) -> NextIteration {
-        self.record_entries(vec![NewEntry::from(event.into())]).await
+        self.record_all(vec![event.into()]).await
     }
 
     /// Appends events at exactly the folded revision, and folds them once they are acknowledged.
-    pub(super) async fn record_entries(&mut self, mut facts: Vec<NewEntry>) -> NextIteration {
-        for event in facts.iter_mut().filter_map(NewEntry::event_mut) {
+    pub(super) async fn record_all(&mut self, mut facts: Vec<Event>) -> NextIteration {
+        for event in facts.iter_mut() {
             self.aggregate.state().add_region(event);
         }
 
@@ -28,10 +29,10 @@ impl Driver {
             return NextIteration::Sleep(self.reading.append_from.since(sent));
         }
 
-        let facts: Vec<NewEntry> = facts.into_iter().map(NewEntry::within_limits).collect();
+        let facts: Vec<Event> = facts.into_iter().map(Event::within_limits).collect();
         let wall = self.worker.clock.wall();
         let last = self.aggregate.state().last;
-        let events = match NewEntry::encode_all(self.update, &facts, last, &self.worker.writer, wall) {
+        let events = match encode_facts(self.update, &facts, last, &self.worker.writer, wall) {
             Ok(events) => events,
             Err(error) => {
                 if self.store_health.append_error.is_new(&error) {
@@ -75,7 +76,7 @@ impl Driver {
     }
 
     /// Folds the events of an acknowledged append, which directly follow the last folded one.
-    fn fold_acknowledged(&mut self, facts: Vec<NewEntry>, ids: Vec<Uuid>, wall: jiff::Timestamp, first_sent: Moment) {
+    fn fold_acknowledged(&mut self, facts: Vec<Event>, ids: Vec<Uuid>, wall: jiff::Timestamp, first_sent: Moment) {
         self.store_health.note_append();
         self.reading.note_at_end(self.now());
         self.wait_log.log_recorded_events(&facts);
@@ -86,8 +87,8 @@ impl Driver {
             .into_iter()
             .zip(ids)
             .enumerate()
-            .map(|(i, (fact, id))| Entry::appended(fact, Revision(first_revision.0 + i as u64), id, wall, seen));
-        self.fold_entries(appended.collect());
+            .map(|(i, (fact, id))| Recorded::new(Revision(first_revision.0 + i as u64), id, wall, seen, fact));
+        self.fold_events(appended.collect());
 
         // Measure from the first send. Even a slow event store acknowledges a retry immediately if it has already
         // stored the earlier attempt.

@@ -24,7 +24,7 @@ use crate::foreground::{BY_APPLY, Decision, Directive, Ending, Goal, Reason, Sig
 use crate::ownership::Ownership;
 use crate::ports::{Clock, EventLog, Expected, FleetError, ReadError, Wanted};
 use crate::sleep_watch::{ClockJump, SleepWatch};
-use crate::store::{fold_aggregate, read_entries};
+use crate::store::{fold_aggregate, read_update};
 use crate::update::event::{Event, PauseRequested, ResumeRequested};
 use crate::update::limits::EC2_CALL_TIMEOUT;
 use crate::{ClusterHandle, Commands, Stop, Worker, WorkerError};
@@ -273,7 +273,7 @@ impl<'a> Session<'a> {
             return Ok(());
         }
 
-        let entries = read_entries(self.log, self.update, self.history.next_revision(), self.clock.now()).await?;
+        let entries = read_update(self.log, self.update, self.history.next_revision(), self.clock.now()).await?;
         let had_plan = self.history.state().plan.is_some();
         if !entries.is_empty() {
             Arc::make_mut(&mut self.history).extend(entries);

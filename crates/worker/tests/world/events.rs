@@ -8,9 +8,6 @@ use std::fmt::Debug;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use esdb_rollout_core::aggregate::{
-    Entry, Extension, GateName, Hook, NewEntry, OnRestartTimeout, Outcome, RestartKind, StopReason,
-};
 use esdb_rollout_core::codec::{
     Admissions, CHECKPOINT, CheckpointMoved, HEARTBEAT, WorkerHeartbeat, Writer, decode, decode_admission,
     encode_admission, encode_command, encode_facts, encode_record, event_data,
@@ -23,9 +20,11 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{NewEvent, StoredEvent};
 use esdb_rollout_core::update::event::{
-    AssignedBecause, Event, Gate, Kind, NodeResult, OnFailure, OnSilentNode, RestoredBy, Role,
+    AssignedBecause, Event, Gate, GateName, Hook, Kind, NodeResult, OnFailure, OnRestartTimeout, OnSilentNode, Outcome,
+    RestartKind, RestoredBy, Role, StopReason,
 };
-use esdb_rollout_core::update::state::Body;
+use esdb_rollout_core::update::state::{Body, fold};
+use esdb_rollout_rig::{feature_types, lifecycle_types};
 use esdb_rollout_worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -137,7 +136,7 @@ fn timestamp() -> jiff::Timestamp {
 fn encoded(event: &Event) -> NewEvent {
     match event.kind() {
         Kind::Command => encode_command(event, Uuid::from_u128(4), json!({})).unwrap(),
-        Kind::Fact => {
+        Kind::Fact | Kind::Feature => {
             let facts = std::slice::from_ref(event);
             let last = Some((Revision(6), Uuid::from_u128(5)));
             encode_facts(UpdateId(Uuid::from_u128(1)), facts, last, &writer(), timestamp()).unwrap().remove(0)
@@ -147,7 +146,7 @@ fn encoded(event: &Event) -> NewEvent {
 
 #[test]
 fn every_type_has_a_file_and_every_file_a_type() {
-    let types: BTreeSet<&str> = Event::TYPES.iter().copied().chain(RECORDS).collect();
+    let types: BTreeSet<&str> = lifecycle_types().chain(RECORDS).collect();
     let files = files();
     let full: BTreeSet<&str> = files.keys().map(String::as_str).filter(|f| !f.ends_with(".minimal")).collect();
     assert_eq!(full, types);
@@ -172,25 +171,41 @@ fn files_decode_and_encode_back_to_the_byte() {
 #[test]
 fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
     let files = files_in(&folder().join("added"));
-    assert!(Extension::TYPES.iter().all(|type_name| files.contains_key(*type_name)), "{:?}", files.keys());
+    assert!(feature_types().all(|type_name| files.contains_key(type_name)), "{:?}", files.keys());
 
     for (file, text) in files {
-        let event = StoredEvent {
-            revision: Revision(0),
-            ..stored(type_of(&file), serde_json::from_str(&text).unwrap(), worker_metadata())
-        };
-        let Entry { recorded, extension, workloads, .. } = Entry::decode(&event, Moment::default());
-        let entry = match recorded.body {
-            Body::Event(event) => NewEntry::Released(event, extension),
-            Body::Newer { .. } => NewEntry::Added(extension.expect(&file)),
-            Body::Unreadable { problem, .. } => panic!("{file}: {problem}"),
-        };
+        let event = event(type_of(&file), serde_json::from_str(&text).unwrap(), worker_metadata());
+        assert_eq!(event.type_name(), type_of(&file));
+        assert_eq!(canonical(&encoded(&event).data), text);
+    }
+}
 
-        let entry = entry.with_workloads(workloads);
-        let data = entry.data().unwrap();
+#[test]
+fn a_fact_of_a_feature_needs_a_worker_and_is_legal_in_any_state() {
+    let files = files_in(&folder().join("added"));
+    let data = |name: &str| serde_json::from_str::<Value>(&files[name]).unwrap();
+    let read = |revision, name: &str, data, metadata| {
+        decode(&StoredEvent { revision: Revision(revision), ..stored(name, data, metadata) }, Moment::default())
+    };
+    let request = read(0, "UpdateRequested", json!({ "cluster": "prod" }), json!({}));
+    let parked = read(1, "UpdateParked", json!({ "code": "x", "found": "", "remedy": "" }), worker_metadata());
 
-        assert_eq!(entry.type_name(), type_of(&file));
-        assert_eq!(canonical(&data), text);
+    for name in feature_types() {
+        assert!(matches!(read(2, name, data(name), json!({})).body, Body::Unreadable { .. }), "{name}");
+
+        let state = fold(&[request.clone(), parked.clone(), read(2, name, data(name), worker_metadata())]);
+        assert_eq!(state.broken, None, "{name}");
+        let is_progress = name.starts_with("Canary")
+            || ["LeaderMeasured", "ElectionRequested", "ElectionPriorityRestored"].contains(&name);
+        assert_eq!(state.parked.is_none(), is_progress, "{name}");
+    }
+
+    // An invalid optional field is not read as an absent one.
+    for (name, field) in [("UpdateParked", "gate"), ("TaskEnded.command", "outcome"), ("WritesProbed", "measuredUntil")]
+    {
+        let mut data = data(name);
+        data[field] = "unknown to this release".into();
+        assert!(matches!(read(2, type_of(name), data, worker_metadata()).body, Body::Newer { .. }), "{name}");
     }
 }
 
@@ -235,7 +250,7 @@ fn full_fixtures_have_every_field_and_minimal_ones_only_required_fields() {
 
 #[test]
 fn an_undecodable_fact_from_a_worker_is_newer_and_an_undecodable_command_is_unreadable() {
-    for type_name in Event::TYPES {
+    for type_name in &Vec::from_iter(lifecycle_types()) {
         let full: Value = serde_json::from_str(&files()[*type_name]).unwrap();
         let mut broken = full.as_object().unwrap().clone();
         // No field of any event type has this shape.

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::{Activity, Entry, History};
+use esdb_rollout_core::aggregate::{Activity, History};
 use esdb_rollout_core::codec::{CHECKPOINT, decode};
 use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
@@ -19,7 +19,7 @@ use esdb_rollout_core::update::event::{CancelRequested, Event, Kind};
 use esdb_rollout_core::update::lifecycle::answer_command;
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, UNANSWERED_HELD, fold};
 use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
-use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_rig::{Rig, lifecycle_types, quick_world, request};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
 use esdb_rollout_worker::{Limits, Stop, Worker, WorkerError, checkpoint};
 use proptest::prelude::*;
@@ -41,7 +41,7 @@ fn fixtures() -> Vec<(String, Value)> {
     }
 
     examples.sort_by(|a, b| a.0.cmp(&b.0).then(a.1.to_string().cmp(&b.1.to_string())));
-    assert!(examples.len() >= Event::TYPES.len(), "{} examples", examples.len());
+    assert!(examples.len() >= lifecycle_types().count(), "{} examples", examples.len());
     examples
 }
 
@@ -87,7 +87,7 @@ proptest! {
         by_a_worker in any::<bool>(),
     ) {
         // The index after the last type stands for an unknown type.
-        let types = Event::TYPES;
+        let types = Vec::from_iter(lifecycle_types());
         let event_type = types.get(which % (types.len() + 1)).copied().unwrap_or("SomethingElse");
         let recorded = decode(&stored(0, event_type, data, by_a_worker), Moment::default());
         if let Body::Event(event) = &recorded.body {
@@ -277,7 +277,7 @@ proptest! {
 
         let mut history = History::default();
         for (n, stored) in events.iter().enumerate() {
-            history.push(Entry::decode(stored, Moment::default()));
+            history.push(decode(stored, Moment::default()));
 
             // Check every seventh prefix, and the whole history.
             if n % 7 == 0 || n + 1 == events.len() {
@@ -296,7 +296,7 @@ fn an_invalid_node_timeout_does_not_crash_the_worker() {
         history[0].data["nodeTimeoutSeconds"] = json!(number);
         history[0].data["resumes"] = json!([{ "node": node, "spentSeconds": number }]);
 
-        let history: History = history.iter().map(|e| Entry::decode(e, Moment::default())).collect();
+        let history: History = history.iter().map(|e| decode(e, Moment::default())).collect();
         let state = history.state();
         assert!(state.in_hand.is_some(), "{number}: {:?}", state.broken);
         assert!(state.broken.is_none(), "{number}: {:?}", state.broken);

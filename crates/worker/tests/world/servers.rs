@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::{Extension, History, HookNames, LicenseStatus, Operation, ResolvedSpec, Spec};
+use esdb_rollout_core::aggregate::{History, Operation, ResolvedSpec, Spec};
 use esdb_rollout_core::domain::ids::{Address, ClusterName};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::wrapper::AdminWrapper;
 use esdb_rollout_core::ports::{ClusterAdmin, Expected, NewEvent, NodeError};
 use esdb_rollout_core::update::event::*;
+use esdb_rollout_core::update::event::{HookNames, LicenseStatus};
 use esdb_rollout_core::update::plan::Assessment;
 use esdb_rollout_core::update::task::Run;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_views::plan::PlanView;
-use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{Account, Heard};
 use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Terms, preview, read_history};
 use serde_json::json;
@@ -61,9 +61,8 @@ async fn status(rig: &Rig) -> Account {
 /// The license status that each `CaughtUp` recorded, in order.
 async fn recorded_licenses(rig: &Rig) -> Vec<LicenseStatus> {
     let history = history(rig).await;
-    let extensions = history.recorded().iter().filter_map(|recorded| history.extension(recorded.revision));
-    let licenses = extensions.filter_map(|extension| match extension {
-        Extension::CaughtUp(caught_up) => Some(caught_up.license),
+    let licenses = history.recorded().iter().filter_map(|recorded| match recorded.event()? {
+        Event::CaughtUp(caught_up) => Some(caught_up.checked_license.as_ref()?.license),
         _ => None,
     });
     licenses.collect()
@@ -192,12 +191,7 @@ async fn a_resize_records_each_valid_license_in_released_event_types() {
         let stream = rig.run_to_end(request("m6i.xlarge"), LIMIT).await.assert_completed();
         assert_eq!(recorded_licenses(&rig).await, expected, "{stream}");
         assert!(status(&rig).await.progress.warnings.is_empty());
-        assert!(
-            stream
-                .recorded()
-                .iter()
-                .all(|event| !Extension::TYPES.contains(&Line::in_history(event, &stream).type_name.as_str()))
-        );
+        assert!(stream.recorded().iter().all(|recorded| recorded.event().unwrap().kind() != Kind::Feature));
     }
 }
 

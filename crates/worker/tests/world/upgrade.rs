@@ -13,7 +13,7 @@ use std::mem::discriminant;
 use std::path::Path;
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::{Entry, Update};
+use esdb_rollout_core::aggregate::Update;
 use esdb_rollout_core::codec::{decode, written_at};
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
@@ -148,9 +148,8 @@ fn every_prefix_folds_as_it_did_in_its_release() {
         let history = decoded(&events);
         let mut update = Update::default();
         for (at, expected_summary) in folded.iter().enumerate() {
-            let entry = Entry::decode(&events[at], Moment::default());
-            let is_read = matches!(history[at].body, Body::Event(_)) || entry.extension.is_some();
-            assert!(is_read, "{name} {at}: {:?}", history[at].body);
+            let entry = decode(&events[at], Moment::default());
+            assert!(entry.event().is_some(), "{name} {at}: {:?}", history[at].body);
 
             let state = fold(&history[..=at]);
             assert_eq!(&summary(&state), expected_summary, "{name} {at}");
@@ -169,7 +168,7 @@ fn every_prefix_of_a_canary_folds_as_it_did_in_its_release() {
         let (events, folded) = recorded(name);
         let mut update = Update::default();
         for (event, expected_summary) in events.iter().zip(folded) {
-            update.evolve(&Entry::decode(event, Moment::default()));
+            update.evolve(&decode(event, Moment::default()));
             assert_eq!(summary(update.state()), expected_summary, "{}", event.revision);
         }
 

@@ -30,7 +30,7 @@ impl DecisionContext<'_> {
 
         // An update that has nothing to undo can end, so that it can be cancelled without another worker.
         if let Decision::Record(entries) = self.run_stages(&self.gates())
-            && entries.iter().any(|entry| entry.event().is_some_and(Event::ends_the_update))
+            && entries.iter().any(Event::ends_the_update)
         {
             return Some(Decision::Record(entries));
         }

@@ -2,11 +2,11 @@
 //! could not verify it. The same cause, such as a wrong `/etc/fstab`, may affect the other nodes too.
 
 use super::DecisionContext;
-use crate::aggregate::{Decision, GateName};
+use crate::aggregate::Decision;
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, Code};
-use crate::update::event::{Event, Role};
+use crate::update::event::{Event, GateName, Role};
 
 impl DecisionContext<'_> {
     /// The findings to record in the proposed plan. `Err`: the wait while they are unknown.

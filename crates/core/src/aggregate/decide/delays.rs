@@ -44,6 +44,8 @@ impl Update {
                 code: waiting.code.into(),
                 found: format!("the update was also blocked when its window last closed: {}", waiting.detail),
                 remedy: "fix the cause, and the update continues automatically in its window".into(),
+                gate: None,
+                unresponsive: Vec::new(),
             });
         }
         if self.is_overdue(&waiting, now) {
@@ -51,6 +53,8 @@ impl Update {
                 code: waiting.code.into(),
                 found: format!("the update has been waiting for over an hour: {}", waiting.detail),
                 remedy: "fix the cause, and the update continues automatically".into(),
+                gate: None,
+                unresponsive: Vec::new(),
             });
         }
         Decision::Wait(waiting)

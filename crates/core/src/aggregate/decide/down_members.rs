@@ -5,16 +5,15 @@
 use std::time::Duration;
 
 use super::DecisionContext;
-use crate::aggregate::{Decision, GateName, LeftOutCause, Operation, ReplicaLeftOut};
+use crate::aggregate::{Decision, Operation};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::membership::RESTORE_ROUTE;
-use crate::domain::reason::Code;
-use crate::domain::reason::MEMBER_DOWN;
+use crate::domain::reason::{Code, MEMBER_DOWN};
 use crate::domain::time::lasting;
 use crate::domain::verdict::MemberVerdict;
-use crate::update::event::{CheckOutcome, NodeResult, PlannedMember, Role};
+use crate::update::event::{CheckOutcome, GateName, LeftOutCause, NodeResult, PlannedMember, ReplicaLeftOut, Role};
 
 /// How long a voter that was started from outside may take to catch up, before it counts as down and goes first.
 const STARTS_WITHIN: Duration = Duration::from_secs(5 * 60);

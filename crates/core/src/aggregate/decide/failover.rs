@@ -5,8 +5,9 @@
 use std::collections::BTreeSet;
 
 use super::DecisionContext;
-use crate::aggregate::{FailoverFailed, FollowerProcess, NewEntry, Update};
+use crate::aggregate::Update;
 use crate::domain::ids::NodeName;
+use crate::update::event::{Event, FailoverFailed, FollowerProcess};
 
 /// The attempts end after this many failures. A single one may be a coincidence.
 const FAILURES_MAX: usize = 2;
@@ -45,7 +46,7 @@ impl DecisionContext<'_> {
     }
 
     /// The failure of the last resignation, if it is not recorded yet.
-    pub(super) fn failover_failure(&self) -> Option<NewEntry> {
+    pub(super) fn failover_failure(&self) -> Option<Event> {
         let resignation = self.update.failovers.open.as_ref()?;
         let (leader, leader_entry) = self.leader()?;
         let is_reelected = leader.node == resignation.leader && leader_entry.epoch > resignation.epoch;

@@ -9,12 +9,12 @@ use std::time::Duration;
 use self::Gated::{Baseline, Continuation, Election, Selection, Stop};
 use super::{DecisionContext, parked_at};
 use crate::aggregate::fold::advances_the_node;
-use crate::aggregate::{Decision, DelayedFields, Extension, GateName, NewEntry, Query};
+use crate::aggregate::{Decision, Query};
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
-use crate::update::event::{Event, StepDelayed};
+use crate::update::event::{Event, GateName, StepDelayed};
 use crate::update::lifecycle::{disrupts_a_node, held_by_checks};
 use crate::update::observed::Observed;
 use crate::update::state::Step;
@@ -189,8 +189,7 @@ impl DecisionContext<'_> {
         if is_recorded {
             return Some(Decision::Wait(waiting));
         }
-        let fields = DelayedFields { freeze_revision: Some(freeze.revision), ..Default::default() };
-        Some(Decision::record(NewEntry::extended(StepDelayed::from(waiting), Extension::Delayed(fields))))
+        Some(Decision::record(StepDelayed { freeze_revision: Some(freeze.revision), ..waiting.into() }))
     }
 
     /// The plan's checks are repeated before each step that touches a serving node.

@@ -2,21 +2,18 @@
 //! only among the first voters to respond, so the preferred voter does not take the leadership back by itself.
 
 use super::DecisionContext;
-use crate::aggregate::{EndFields, Extension, LowPriorityLeader, NewEntry};
-use crate::update::event::{Event, Role};
+use crate::update::event::{Event, LowPriorityLeader, Role};
 
 impl DecisionContext<'_> {
     /// Adds the leader to a final event, if another voter has a higher priority.
-    pub(super) fn noting_leader_priority(&self, entry: NewEntry) -> NewEntry {
-        let NewEntry::Released(event, None) = entry else { return entry };
-        let extension = match *event {
-            Event::UpdateCompleted(_) => Extension::Completed,
-            Event::UpdateFailed(_) => Extension::Failed,
-            Event::UpdateCancelled(_) => Extension::Cancelled,
-            _ => return NewEntry::Released(event, None),
-        };
-        let fields = self.low_priority_leader().map(|low_priority_leader| EndFields { low_priority_leader });
-        NewEntry::Released(event, fields.map(extension))
+    pub(super) fn noting_leader_priority(&self, mut event: Event) -> Event {
+        match &mut event {
+            Event::UpdateCompleted(end) => end.low_priority_leader = self.low_priority_leader(),
+            Event::UpdateFailed(end) => end.low_priority_leader = self.low_priority_leader(),
+            Event::UpdateCancelled(end) => end.low_priority_leader = self.low_priority_leader(),
+            _ => {}
+        }
+        event
     }
 
     fn low_priority_leader(&self) -> Option<LowPriorityLeader> {

@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use super::DecisionContext;
-use crate::aggregate::{CheckedLicense, Decision, Extension, LicenseStatus, NewEntry, Query};
+use crate::aggregate::{Decision, Query};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, Code};
-use crate::update::event::{CaughtUp, Event, ForeignChangeSeen, UpdatePlanned};
+use crate::update::event::{CaughtUp, CheckedLicense, Event, ForeignChangeSeen, LicenseStatus, UpdatePlanned};
 
 /// How long a node may take to report a valid license. A starting server reports none until the vendor's license
 /// server has responded, or until that request has timed out after 100 s.
@@ -33,7 +33,7 @@ impl DecisionContext<'_> {
     }
 
     /// Adds the node's license to `CaughtUp`. `Err`: the query or the wait that must come first.
-    pub(super) fn with_license(&self, caught_up: CaughtUp) -> Result<NewEntry, Box<Decision>> {
+    pub(super) fn with_license(&self, caught_up: CaughtUp) -> Result<Event, Box<Decision>> {
         let node = &caught_up.node;
         let member = match self.state.member(node) {
             Some(member) if self.update.license.licensed.contains(node) => member,
@@ -59,13 +59,13 @@ impl DecisionContext<'_> {
             Err(_) => LicenseStatus::Unknown,
         };
         let checked = CheckedLicense { license, license_error: poll.is_valid.clone().err() };
-        Ok(NewEntry::extended(caught_up, Extension::CaughtUp(checked)))
+        Ok(CaughtUp { checked_license: Some(checked), ..caught_up }.into())
     }
 
     /// The event to record after `entry`, if `entry` finishes a node that has no valid license. That event pauses the
     /// update, because the next node would probably lose its license too.
-    pub(super) fn license_lost(&self, entry: &NewEntry) -> Option<NewEntry> {
-        let Some(Event::NodeUpdated(updated)) = entry.event() else { return None };
+    pub(super) fn license_lost(&self, entry: &Event) -> Option<Event> {
+        let Event::NodeUpdated(updated) = entry else { return None };
         let checked = self.update.license.current.as_ref()?;
         let problem = checked.problem()?;
 
@@ -81,6 +81,7 @@ impl DecisionContext<'_> {
             found: problem,
             expected: "a valid license".into(),
             observed: vec![],
+            refusal: None,
         };
         Some(Event::from(lost).into())
     }

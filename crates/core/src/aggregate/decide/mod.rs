@@ -25,12 +25,12 @@ use std::time::Duration;
 
 use super::features::auto_scaling::without_hold_tag;
 use super::fold::{advances_the_node, ends_a_node_update};
-use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFields, Polls, Signals, Update};
+use super::{Decision, Directive, Inputs, Polls, Signals, Update};
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
-use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
+use crate::update::event::{Event, GateName, PlannedMember, Role, UpdateParked};
 use crate::update::lifecycle::{AddedFacts, Halt, Proposal, UpdateContext, Waiting, propose, waiting_for};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::manual_resignation::resign_url;
@@ -143,7 +143,7 @@ impl DecisionContext<'_> {
 
     /// An outcome or observation that is not in the stream yet. Returns `None` while the store is unavailable, because
     /// a failing append takes seconds and would delay the start of a stopped node.
-    fn unrecorded_outcome(&self) -> Option<NewEntry> {
+    fn unrecorded_outcome(&self) -> Option<Event> {
         if self.observed.store.away_since.is_some() {
             return None;
         }
@@ -281,10 +281,13 @@ impl DecisionContext<'_> {
         if self.is_parked(gate, code) {
             return self.wait(None, code, found);
         }
-        Decision::record(parked_at(gate, UpdateParked { code: code.into(), found, remedy }))
+        Decision::record(parked_at(
+            gate,
+            UpdateParked { code: code.into(), found, remedy, gate: None, unresponsive: Vec::new() },
+        ))
     }
 }
 
-pub(super) fn parked_at(gate: Option<GateName>, parked: UpdateParked) -> NewEntry {
-    NewEntry::Released(Box::new(parked.into()), gate.map(|gate| Extension::Parked(ParkedFields { gate })))
+pub(super) fn parked_at(gate: Option<GateName>, parked: UpdateParked) -> Event {
+    UpdateParked { gate, ..parked }.into()
 }

@@ -5,17 +5,15 @@
 
 use super::DecisionContext;
 use crate::aggregate::signals::with_last_line;
-use crate::aggregate::{
-    AcceptedFields, AdoptedGroup, Decision, Ec2Explanation, Extension, LastRun, NewEntry, NodeEstimate, Operation,
-    Outcome, PlannedFields, Refusal, ResignationFields, StopFields, TaskFields,
-};
+use crate::aggregate::{Decision, LastRun, Operation};
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::disk::Disk;
-use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, REPLICA_LEFT_OUT};
 use crate::domain::words::without_code;
 use crate::update::event::{
-    Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, Reason, TaskStarted, UpdateCancelled,
+    AdoptedGroup, Event, InstanceRebooted, InstanceStartFailed, InstanceStopRequested, NodeEstimate, NodeFailed,
+    NodeRolledBack, NodeUpdated, Outcome, PlanDetails, Reason, ResignationRequested, TaskStarted, UpdateCancelled,
     UpdatePlanned, UpdateRejected, UpdateSuperseded,
 };
 use crate::update::lifecycle::{Proposal, ec2_message, unwanted_end};
@@ -37,8 +35,8 @@ enum TaskVerdict<'a> {
 }
 
 impl DecisionContext<'_> {
-    /// The decision before the plan, after the end, and while another worker holds the lease. Adds the extension fields
-    /// to `UpdateAccepted` and `UpdatePlanned`.
+    /// The decision before the plan, after the end, and while another worker holds the lease. Completes
+    /// `UpdateAccepted` and `UpdatePlanned`.
     pub(super) fn step_without_stages(&self) -> Decision {
         // An older worker may have admitted the request.
         if let Some(rejected) = self.update.rejection_for_mistakes() {
@@ -60,16 +58,19 @@ impl DecisionContext<'_> {
             Err(wait) => return *wait,
         };
 
-        let extension = |event: &Event| match event {
-            Event::UpdateAccepted(_) => Some(Extension::Accepted(AcceptedFields { spec: self.update.spec.clone() })),
-            Event::UpdatePlanned(plan) => {
-                let fields = self.planned_fields(plan, &earlier, &adopted_groups);
-                (fields != PlannedFields::default()).then_some(Extension::Planned(fields))
+        let mut events = self.proposed().to_vec();
+        for event in &mut events {
+            match event {
+                Event::UpdateAccepted(accepted) => accepted.spec = Some(self.update.spec.clone()),
+                Event::UpdatePlanned(plan) => {
+                    let details = self.plan_details(plan, &earlier, &adopted_groups);
+                    plan.details = (details != PlanDetails::default()).then_some(details);
+                }
+                _ => {}
             }
-            _ => None,
-        };
-        let entries = self.proposed().iter().map(|event| NewEntry::Released(Box::new(event.clone()), extension(event)));
-        Decision::Record(entries.chain(observed_groups).collect())
+        }
+        events.extend(observed_groups);
+        Decision::Record(events)
     }
 
     /// The reason to reject a request for another cluster, in place of whatever the checks have found in this one.
@@ -84,12 +85,7 @@ impl DecisionContext<'_> {
         self.update.requested_for_another_cluster(&members)
     }
 
-    fn planned_fields(
-        &self,
-        plan: &UpdatePlanned,
-        earlier: &Unreviewed,
-        adopted_groups: &[AdoptedGroup],
-    ) -> PlannedFields {
+    fn plan_details(&self, plan: &UpdatePlanned, earlier: &Unreviewed, adopted_groups: &[AdoptedGroup]) -> PlanDetails {
         let survey = self.observed.survey;
         let estimates = survey
             .iter()
@@ -103,7 +99,7 @@ impl DecisionContext<'_> {
             _ => Vec::new(),
         };
 
-        PlannedFields {
+        PlanDetails {
             hooks: self.configured_hooks(),
             seconds_per_node: survey.and_then(|survey| seconds_per_node(survey, &plan.order)),
             estimates,
@@ -117,7 +113,7 @@ impl DecisionContext<'_> {
 
     /// The lifecycle's proposal, adapted to this operation and its options.
     pub(super) fn lifecycle_step(&self) -> Decision {
-        let Proposal::Record(events, refusal) = self.proposal else { return self.proposal.clone().into() };
+        let Proposal::Record(events) = self.proposal else { return self.proposal.clone().into() };
 
         // For a selection, the gates have already run the checks.
         if self.selected_node().is_none()
@@ -126,13 +122,13 @@ impl DecisionContext<'_> {
             return blocked;
         }
 
-        let mut entries: Vec<NewEntry> = self.probe_measurement().into_iter().chain(self.skipped_hooks()).collect();
+        let mut entries: Vec<Event> = self.probe_measurement().into_iter().chain(self.skipped_hooks()).collect();
         for event in events {
-            let entry = match self.adapt(event, refusal.as_ref()) {
+            let entry = match self.adapt(event) {
                 Ok(entry) => entry,
                 Err(blocked) => return *blocked,
             };
-            let is_end = entry.event().is_some_and(Event::ends_the_update);
+            let is_end = entry.ends_the_update();
             let license_lost = self.license_lost(&entry);
             entries.push(self.noting_leader_priority(entry));
             entries.extend(license_lost);
@@ -144,7 +140,7 @@ impl DecisionContext<'_> {
     }
 
     /// Adapts one lifecycle event to the operation. `Err`: the step to take instead.
-    fn adapt(&self, event: &Event, refusal: Option<&Refusal>) -> Result<NewEntry, Box<Decision>> {
+    fn adapt(&self, event: &Event) -> Result<Event, Box<Decision>> {
         let Some(current) = &self.state.in_hand else {
             return Ok(self.incomplete_scavenge_end(event).unwrap_or_else(|| event.clone()).into());
         };
@@ -167,17 +163,12 @@ impl DecisionContext<'_> {
         } else {
             event.clone()
         };
-        self.adapt_for_node(current, event, refusal)
+        self.adapt_for_node(current, event)
     }
 
-    /// Adds the extension fields to an event of the current node, and applies the task to it. `Err`: the step to take
+    /// Adds the optional fields to an event of the current node, and applies the task to it. `Err`: the step to take
     /// instead.
-    fn adapt_for_node(
-        &self,
-        current: &InHand,
-        event: Event,
-        refusal: Option<&Refusal>,
-    ) -> Result<NewEntry, Box<Decision>> {
+    fn adapt_for_node(&self, current: &InHand, event: Event) -> Result<Event, Box<Decision>> {
         Ok(match (event, self.update.spec.operation.task_name()) {
             // Only the first stop becomes the task. A second stop is part of recovering the node.
             (Event::InstanceStopRequested(stop), Some(task)) if current.started_type.is_none() => {
@@ -191,18 +182,18 @@ impl DecisionContext<'_> {
             }
             (Event::InstanceStopRequested(stop), _) => self.stop_requested(stop, None),
             (Event::InstanceStartFailed(failed), _) => {
-                let explanation = self.ec2_explanation(&failed.instance, &failed.code);
-                NewEntry::Released(Box::new(failed.into()), explanation.map(Extension::StartFailed))
+                let ec2_message = ec2_message(self.observed, &failed.instance, &failed.code);
+                InstanceStartFailed { ec2_message, ..failed }.into()
             }
             (Event::InstanceRebooted(reboot), _) => {
-                let explanation = reboot.code.as_ref().and_then(|code| self.ec2_explanation(&reboot.instance, code));
-                NewEntry::Released(Box::new(reboot.into()), explanation.map(Extension::RebootRefused))
+                let ec2_message =
+                    reboot.code.as_ref().and_then(|code| ec2_message(self.observed, &reboot.instance, code));
+                InstanceRebooted { ec2_message, ..reboot }.into()
             }
             (Event::ResignationRequested(resignation), _) => {
-                let followers = self.followers(&resignation.node);
-                NewEntry::extended(resignation, Extension::Resignation(ResignationFields { followers }))
+                ResignationRequested { followers: Some(self.followers(&resignation.node)), ..resignation }.into()
             }
-            (change @ Event::ForeignChangeSeen(_), _) => NewEntry::with_refusal(change, refusal),
+            (change @ Event::ForeignChangeSeen(_), _) => change,
             (Event::CaughtUp(caught_up), _) => self.with_license(caught_up)?,
             (Event::NodeUpdated(updated), Some(task)) => self.node_result(task, current, updated).into(),
             (event, Some(task)) => self.noting_unfinished_task(task, current, event).into(),
@@ -210,36 +201,26 @@ impl DecisionContext<'_> {
         })
     }
 
-    fn ec2_explanation(&self, instance: &InstanceId, code: &str) -> Option<Ec2Explanation> {
-        ec2_message(self.observed, instance, code).map(|ec2_message| Ec2Explanation { ec2_message })
-    }
-
     fn disk(&self, node: &NodeName) -> Option<Disk> {
         self.observed.watch.node(node)?.disk().cloned()
     }
 
-    fn stop_requested(&self, stop: InstanceStopRequested, disk: Option<Disk>) -> NewEntry {
+    fn stop_requested(&self, stop: InstanceStopRequested, disk: Option<Disk>) -> Event {
         let released = self.observed.instances.get(&stop.instance).and_then(|seen| seen.instance.automatic_public_ip());
-        let fields = StopFields { disk, public_ip: released.map(|ip| ip.to_string()) };
-        let fields = (fields != StopFields::default()).then_some(fields);
-        NewEntry::Released(Box::new(stop.into()), fields.map(Extension::StopRequested))
+        InstanceStopRequested { disk, public_ip: released.map(|ip| ip.to_string()), ..stop }.into()
     }
 
-    fn task_started(&self, task: &str, current: &InHand, stop: InstanceStopRequested) -> NewEntry {
+    fn task_started(&self, task: &str, current: &InHand, stop: InstanceStopRequested) -> Event {
         let InstanceStopRequested { node, instance, baseline, process, observed, .. } = stop;
         // An unresponsive node may respond again with the same process, which must not count as a restart.
         let last_seen = || Some(self.observed.watch.node(&node)?.last_own()?.process);
         let process = process.or_else(last_seen);
 
         let terms = self.configured_terms();
-        let fields = TaskFields {
+        let started = TaskStarted {
             timeout_seconds: terms.map(|terms| terms.timeout_seconds),
             restart: terms.and_then(|terms| terms.restart),
             disk: self.disk(&node),
-        };
-        let fields = (fields != TaskFields::default()).then_some(fields);
-
-        let started = TaskStarted {
             node,
             attempt: current.next_attempt(Step::Rebooting),
             instance,
@@ -249,7 +230,7 @@ impl DecisionContext<'_> {
             process,
             observed,
         };
-        NewEntry::Released(Box::new(started.into()), fields.map(Extension::TaskStarted))
+        started.into()
     }
 
     /// The last run of the current node's task, ignoring runs that never started.
@@ -319,7 +300,7 @@ impl DecisionContext<'_> {
             }
             // The update pauses, and `resume` selects the node again.
             TaskVerdict::InstanceStopped => {
-                let NodeUpdated { node, attempt, instance_type, seconds, observed } = updated;
+                let NodeUpdated { node, attempt, instance_type, seconds, observed, .. } = updated;
                 let remedy = format!(
                     "the instance was stopped during {}, whose outcome is unknown; to run it again: \
                      `esdb-rollout resume {id}`; to end the update: `esdb-rollout cancel {id}`",

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use super::DecisionContext;
 use crate::aggregate::cluster_sizes::ReportedSize;
-use crate::aggregate::{Decision, GateName, Query};
+use crate::aggregate::{Decision, Query};
 use crate::domain::environment::{CredentialsState, Environment, SET_THE_CLOCK};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
-use crate::update::event::Role;
+use crate::update::event::{GateName, Role};
 use crate::update::limits::PERSON_AFTER;
 use crate::update::plan::{expected_node_seconds, is_scheduled};
 use crate::update::state::Step;

@@ -87,7 +87,7 @@ impl DecisionContext<'_> {
     /// The lifecycle's events for a node that is out of service.
     fn node_recovery(&self) -> Option<Decision> {
         let is_out = self.state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
-        if !is_out || !matches!(self.proposal, Proposal::Record(..)) {
+        if !is_out || !matches!(self.proposal, Proposal::Record(_)) {
             return None;
         }
         if self.outstanding_restart().is_some() || self.ends_the_update() {
@@ -109,7 +109,7 @@ impl DecisionContext<'_> {
 
     /// The lifecycle's events that need neither a gate nor a cleanup.
     fn lifecycle_event(&self, gates: &Gates<'_>) -> Option<Decision> {
-        if !matches!(self.proposal, Proposal::Record(..)) || self.needs_cleanups(gates) {
+        if !matches!(self.proposal, Proposal::Record(_)) || self.needs_cleanups(gates) {
             return None;
         }
         Some(self.lifecycle_step())

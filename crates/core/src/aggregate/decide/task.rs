@@ -6,13 +6,11 @@ use std::time::Duration;
 use super::DecisionContext;
 use super::intent::EffectStatus;
 use crate::aggregate::fold::TaskRun;
-use crate::aggregate::{
-    CommandJob, Decision, Execution, Extension, NewEntry, Operation, Outcome, SideEffect, TaskResult,
-};
+use crate::aggregate::{CommandJob, Decision, Execution, Operation, SideEffect};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
-use crate::update::event::{Evidence, TaskEnded};
+use crate::update::event::{Event, Evidence, Outcome, TaskEnded, TaskResult};
 use crate::update::lifecycle::{Proposal, is_put_off};
 use crate::update::observed::InstanceSeen;
 use crate::update::safety::stop_blockers;
@@ -186,7 +184,7 @@ impl DecisionContext<'_> {
         Decision::record(self.task_ended(task, end))
     }
 
-    pub(in crate::aggregate) fn task_ended(&self, task: OpenTask<'_>, end: RunEnd) -> NewEntry {
+    pub(in crate::aggregate) fn task_ended(&self, task: OpenTask<'_>, end: RunEnd) -> Event {
         let line = |what| Evidence { what, by: task.name.to_owned(), age_seconds: 0.0 };
         let ended = TaskEnded {
             node: task.current.node.clone(),
@@ -196,8 +194,9 @@ impl DecisionContext<'_> {
             restarted: self.has_restarted(task.current),
             code: end.code,
             observed: end.output.into_iter().map(line).collect(),
+            result: Some(end.result),
         };
-        NewEntry::extended(ended, Extension::TaskEnded(end.result))
+        ended.into()
     }
 }
 

@@ -1,11 +1,10 @@
 //! Records unresponsive nodes in the stream, so that readers do not have to poll the nodes or parse a delay's message.
 
 use super::DecisionContext;
-use crate::aggregate::{Decision, DelayedFields, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
-use crate::domain::ids::NodeName;
+use crate::aggregate::{Decision, Operation, Update};
 use crate::domain::reason::Code;
 use crate::domain::watch::{ClusterWatch, Threshold};
-use crate::update::event::Event;
+use crate::update::event::{Event, StepDelayed, UpdateParked};
 use crate::update::lifecycle::Waiting;
 use crate::update::state::Step;
 
@@ -45,25 +44,16 @@ impl DecisionContext<'_> {
 }
 
 impl Update {
-    /// Adds the list of unresponsive nodes to `entry`, if it is a `StepDelayed` or an `UpdateParked` that names no
+    /// Adds the list of unresponsive nodes to `event`, if it is a `StepDelayed` or an `UpdateParked` that names no
     /// gate. The list omits the current node.
-    pub(super) fn with_unresponsive_nodes(&self, entry: NewEntry, watch: &ClusterWatch) -> NewEntry {
-        let NewEntry::Released(event, extension) = entry else { return entry };
-        let current = self.state.in_hand.as_ref().map(|current| &current.node);
-        let silent = watch.nodes().filter(|(node, track)| track.silent_since.is_some() && Some(*node) != current);
-        let unresponsive: Vec<NodeName> = silent.map(|(node, _)| node.clone()).collect();
-        if unresponsive.is_empty() {
-            return NewEntry::Released(event, extension);
+    pub(super) fn with_unresponsive_nodes(&self, mut event: Event, watch: &ClusterWatch) -> Event {
+        if let Event::StepDelayed(StepDelayed { unresponsive, .. })
+        | Event::UpdateParked(UpdateParked { unresponsive, gate: None, .. }) = &mut event
+        {
+            let current = self.state.in_hand.as_ref().map(|current| &current.node);
+            let silent = watch.nodes().filter(|(node, track)| track.silent_since.is_some() && Some(*node) != current);
+            *unresponsive = silent.map(|(node, _)| node.clone()).collect();
         }
-
-        let extension = match (&*event, extension) {
-            (_, Some(Extension::Delayed(fields))) => Some(Extension::Delayed(DelayedFields { unresponsive, ..fields })),
-            (Event::StepDelayed(_), None) => {
-                Some(Extension::Delayed(DelayedFields { unresponsive, ..Default::default() }))
-            }
-            (Event::UpdateParked(_), None) => Some(Extension::ParkedWithout(UnresponsiveNodes { unresponsive })),
-            (_, extension) => extension,
-        };
-        NewEntry::Released(event, extension)
+        event
     }
 }

@@ -1,11 +1,11 @@
 //! The facts about the current node that the released `State` has no fields for.
 
 use super::Folded;
-use crate::aggregate::{Extension, Hook, Refusal, StopFields, TaskFields, Update};
+use crate::aggregate::Update;
 use crate::domain::disk::Disk;
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
-use crate::update::event::{Event, InstanceStopRequested, TaskStarted};
+use crate::update::event::{Event, ForeignChangeSeen, Hook, InstanceStopRequested, Refusal, TaskStarted};
 use crate::update::lifecycle::Restarts;
 use crate::update::old_streams::disk_by_text;
 use crate::update::state::{State, Step};
@@ -39,25 +39,18 @@ impl CurrentNodeFacts {
         }
         self.count_restarts(folded, state);
 
-        match (folded.event, folded.extension) {
-            (Some(Event::NodeSelected(_)), _) => *self = Self::default(),
-            (_, Some(Extension::Refused(refusal))) => self.refusal = Some(refusal.clone()),
-            (Some(Event::ForeignChangeSeen(e)), _) if Refusal::is_reported_as(&e.what) => self.refusal = None,
+        match folded.event {
+            Some(Event::NodeSelected(_)) => *self = Self::default(),
+            Some(Event::ForeignChangeSeen(ForeignChangeSeen { refusal: Some(refusal), .. })) => {
+                self.refusal = Some(refusal.clone())
+            }
+            Some(Event::ForeignChangeSeen(e)) if Refusal::is_reported_as(&e.what) => self.refusal = None,
             // The first disk counts, because a repeated task may start on a node that has already lost its volume.
-            (
-                Some(
-                    Event::InstanceStopRequested(InstanceStopRequested { node, observed, .. })
-                    | Event::TaskStarted(TaskStarted { node, observed, .. }),
-                ),
-                extension,
+            Some(
+                Event::InstanceStopRequested(InstanceStopRequested { node, observed, disk, .. })
+                | Event::TaskStarted(TaskStarted { node, observed, disk, .. }),
             ) if self.disk_before.is_none() => {
-                let disk = match extension {
-                    Some(
-                        Extension::StopRequested(StopFields { disk: Some(disk), .. })
-                        | Extension::TaskStarted(TaskFields { disk: Some(disk), .. }),
-                    ) => Some(disk.clone()),
-                    _ => disk_by_text(node, observed),
-                };
+                let disk = disk.clone().or_else(|| disk_by_text(node, observed));
                 self.disk_before = disk.map(|disk| (node.clone(), disk));
             }
             _ => {}
@@ -68,20 +61,22 @@ impl CurrentNodeFacts {
         let has_run = state.in_hand.as_ref().is_some_and(|current| current.started_type.is_some());
         let restarts = &mut self.restarts;
 
-        match (folded.event, folded.extension) {
-            (Some(Event::InstanceStartFailed(_)), _) => restarts.failures_since_stop += 1,
-            (Some(Event::InstanceStopped(_)), _) if has_run => {
+        match folded.event {
+            Some(Event::InstanceStartFailed(_)) => restarts.failures_since_stop += 1,
+            Some(Event::InstanceStopped(_)) if has_run => {
                 restarts.count += 1;
                 restarts.failures_since_stop = 0;
             }
             // The instance may have been stopped and started between two polls. Any other refusal disrupts nothing.
-            (_, Some(Extension::Refused(refusal))) if has_run && refusal.code == reason::UNANSWERED => {
+            Some(Event::ForeignChangeSeen(ForeignChangeSeen { refusal: Some(refusal), .. }))
+                if has_run && refusal.code == reason::UNANSWERED =>
+            {
                 restarts.count += 1;
             }
-            (Some(Event::ForeignChangeSeen(e)), _) if has_run && e.what == reason::INSTANCE_STOPPED => {
+            Some(Event::ForeignChangeSeen(e)) if has_run && e.what == reason::INSTANCE_STOPPED => {
                 restarts.failures_since_stop = 0;
             }
-            (Some(Event::RetryRequested(_)), _) if state.granting.contains(&folded.recorded.revision) => {
+            Some(Event::RetryRequested(_)) if state.granting.contains(&folded.recorded.revision) => {
                 *restarts = Restarts::default();
             }
             _ => {}
@@ -92,5 +87,5 @@ impl CurrentNodeFacts {
 /// Whether an event undoes a node's reservation or drain.
 fn undoes_the_preparation(folded: Folded<'_>) -> bool {
     matches!(folded.event, Some(Event::CapacityReleaseRequested(_) | Event::CapacityReleased(_)))
-        || matches!(folded.extension, Some(Extension::HookStarted(started)) if started.hook == Hook::AfterNode)
+        || matches!(folded.event, Some(Event::HookStarted(started)) if started.hook == Hook::AfterNode)
 }

@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::Folded;
-use crate::aggregate::{Extension, GateName, Update};
+use crate::aggregate::Update;
 use crate::domain::catch_up::DataKept;
 use crate::domain::data_loss::{DataDoubt, DataLoss, Unreviewed};
 use crate::domain::ids::{NodeName, UpdateId};
-use crate::update::event::Event;
+use crate::update::event::{Event, GateName, UpdatePlanned};
 use crate::update::state::State;
 
 #[derive(Clone, Debug, Default)]
@@ -25,16 +25,16 @@ pub(in crate::aggregate) struct DataLosses {
 impl DataLosses {
     /// Folds one event. `state` must already include it. `retried` is the gate that the event overrides.
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State, retried: Option<GateName>) {
-        match (folded.event, folded.extension) {
-            (_, Some(Extension::Planned(planned))) => {
+        match folded.event {
+            Some(Event::UpdatePlanned(UpdatePlanned { details: Some(planned), .. })) => {
                 self.earlier = Unreviewed { losses: planned.data_losses.clone(), doubts: planned.data_doubts.clone() };
             }
-            (Some(Event::CaughtUp(e)), _) if e.data_kept.kept != DataKept::Yes && state.member(&e.node).is_some() => {
+            Some(Event::CaughtUp(e)) if e.data_kept.kept != DataKept::Yes && state.member(&e.node).is_some() => {
                 let findings = if e.data_kept.kept == DataKept::No { &mut self.own } else { &mut self.own_doubts };
                 findings.insert(e.node.clone(), folded.recorded.at);
             }
             // An approval after the end is refused.
-            (Some(Event::ApprovalGranted(_)), _) if state.end.is_none() && state.broken.is_none() => {
+            Some(Event::ApprovalGranted(_)) if state.end.is_none() && state.broken.is_none() => {
                 self.own_doubts.retain(|node, _| state.data_unknown.iter().any(|(_, unknown)| unknown == node));
             }
             _ if retried == Some(GateName::DataLoss) => self.earlier = Unreviewed::default(),

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Folded, advances_the_node, ends_a_node_update};
-use crate::aggregate::Extension;
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
@@ -53,10 +52,7 @@ impl RecordedDelays {
             _ => self.last = Some((delay.reason.clone(), seen)),
         }
 
-        self.freeze = match folded.extension {
-            Some(Extension::Delayed(fields)) => fields.freeze_revision,
-            _ => None,
-        };
+        self.freeze = delay.freeze_revision;
         self.recent.retain(|_, at| seen.since(*at) < RECORD_INTERVAL);
         self.recent.insert((delay.reason.clone(), delay.node.clone()), seen);
         if delay.reason == reason::STORE_AWAY {

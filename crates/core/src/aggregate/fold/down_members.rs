@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Folded, IntentRecord};
-use crate::aggregate::Extension;
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::update::event::Event;
@@ -20,11 +19,11 @@ pub(in crate::aggregate) struct DownMembers {
 impl DownMembers {
     /// Folds one event. `state` must already include it.
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
-        match (folded.event, folded.extension) {
-            (_, Some(Extension::ReplicaLeftOut(e))) if state.member(&e.node).is_some() => {
+        match folded.event {
+            Some(Event::ReplicaLeftOut(e)) if state.member(&e.node).is_some() => {
                 self.left_out.insert(e.node.clone());
             }
-            (Some(Event::StepDelayed(delay)), _) if delay.reason == reason::VOTER_STARTING => {
+            Some(Event::StepDelayed(delay)) if delay.reason == reason::VOTER_STARTING => {
                 if let Some(member) = delay.node.as_ref().and_then(|node| state.member(node)) {
                     self.start_awaited.entry(member.node.clone()).or_insert(folded.intent_record());
                 }

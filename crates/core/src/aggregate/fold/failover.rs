@@ -1,9 +1,8 @@
 //! The resignations that left the same leader and restarted a voter, for the current node or the canary's election.
 
 use super::{Folded, ends_a_node_update};
-use crate::aggregate::{Extension, FailoverFailed, FollowerProcess, GateName, Outcome};
 use crate::domain::ids::NodeName;
-use crate::update::event::Event;
+use crate::update::event::{Event, FailoverFailed, FollowerProcess, GateName, Outcome, ResignationRequested};
 
 /// The cluster before a resignation.
 #[derive(Clone, Debug)]
@@ -28,22 +27,19 @@ impl Failovers {
             return;
         }
 
-        match (folded.event, folded.extension) {
-            (Some(Event::ResignationRequested(e)), Some(Extension::Resignation(fields))) => {
-                self.open = e.epoch.map(|epoch| Resignation {
-                    leader: e.node.clone(),
-                    epoch,
-                    followers: fields.followers.clone(),
-                });
+        match folded.event {
+            Some(Event::ResignationRequested(e @ ResignationRequested { followers: Some(followers), .. })) => {
+                self.open =
+                    e.epoch.map(|epoch| Resignation { leader: e.node.clone(), epoch, followers: followers.clone() });
             }
-            (_, Some(Extension::ElectionRequested(e))) => {
+            Some(Event::ElectionRequested(e)) => {
                 self.open =
                     Some(Resignation { leader: e.node.clone(), epoch: e.epoch, followers: e.followers.clone() });
             }
-            (_, Some(Extension::ElectionEnded(e))) => {
+            Some(Event::ElectionEnded(e)) => {
                 self.open.take_if(|open| open.leader != e.node || e.outcome == Outcome::NotStarted);
             }
-            (_, Some(Extension::FailoverFailed(e))) if self.open.is_some() => {
+            Some(Event::FailoverFailed(e)) if self.open.is_some() => {
                 self.open = None;
                 self.failed.push(e.clone());
             }
@@ -61,7 +57,6 @@ fn starts_over(folded: Folded<'_>) -> bool {
         | Event::TaskStarted(_) => true,
         _ => ends_a_node_update(event),
     });
-    let is_canary_progress =
-        matches!(folded.extension, Some(Extension::CanarySelected(_) | Extension::CanaryStarted(_)));
+    let is_canary_progress = matches!(folded.event, Some(Event::CanarySelected(_) | Event::CanaryStarted(_)));
     is_node_progress || is_canary_progress
 }

@@ -1,12 +1,10 @@
-//! The parts of an update's state that belong to no single feature. Each part depends only on the stream, and only
-//! `lifecycle.rs` changes `State`.
+//! The parts of an update's state that belong to no single feature. Each part depends only on the stream.
 
 mod current_node;
 mod data_loss;
 mod delays;
 mod down_members;
 mod failover;
-mod lifecycle;
 mod overrides;
 mod server;
 mod silence;
@@ -19,13 +17,11 @@ pub(super) use data_loss::*;
 pub(super) use delays::*;
 pub(super) use down_members::*;
 pub(super) use failover::*;
-pub(super) use lifecycle::*;
 pub(super) use overrides::*;
 pub(super) use server::*;
 pub(super) use silence::*;
 pub(super) use task::*;
 
-use super::Extension;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::update::event::{Event, TagRequested};
@@ -39,7 +35,6 @@ const DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 pub(super) struct Folded<'a> {
     pub recorded: &'a Recorded,
     pub event: Option<&'a Event>,
-    pub extension: Option<&'a Extension>,
 }
 
 /// Where and when an intent was recorded.

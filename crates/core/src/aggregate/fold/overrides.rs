@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{Folded, ends_a_node_update};
-use crate::aggregate::{Extension, GateName, Hook, Outcome};
 use crate::domain::reason;
-use crate::update::event::{Event, UpdateParked};
+use crate::update::event::{Event, GateName, Hook, Outcome, UpdateParked};
 use crate::update::old_streams::is_health_hook_by_text;
 use crate::update::state::State;
 
@@ -19,26 +18,25 @@ pub(in crate::aggregate) struct Overrides {
 impl Overrides {
     /// Folds one event. `state` must already include it.
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
-        match (folded.event, folded.extension) {
-            (_, Some(Extension::Parked(parked))) => self.parked_for = Some(parked.gate),
-            (Some(Event::UpdateParked(parked)), _) => self.parked_for = gate_of_older_worker(parked),
-            (Some(Event::RetryRequested(_)), _) => {
+        match folded.event {
+            Some(Event::UpdateParked(parked)) => self.parked_for = parked.gate.or_else(|| gate_of_older_worker(parked)),
+            Some(Event::RetryRequested(_)) => {
                 if let Some(gate) = self.retried_gate(folded, state) {
                     self.granted.insert(gate);
                 }
             }
-            (Some(event), _) if ends_a_node_update(event) => self.granted.clear(),
+            Some(event) if ends_a_node_update(event) => self.granted.clear(),
             // The credentials are checked again before the stop.
-            (Some(Event::NodeSelected(_)), _) => self.granted.retain(|gate| *gate == GateName::Credentials),
-            (_, Some(Extension::CanaryPassed(_) | Extension::CanaryFailed(_))) => {
+            Some(Event::NodeSelected(_)) => self.granted.retain(|gate| *gate == GateName::Credentials),
+            Some(Event::CanaryPassed(_) | Event::CanaryFailed(_)) => {
                 self.granted.remove(&GateName::Credentials);
             }
-            (_, Some(Extension::ReplicaLeftOut(_))) => {
+            Some(Event::ReplicaLeftOut(_)) => {
                 self.granted.remove(&GateName::ReplicaFailed);
             }
             // `after_node` closes the hook cycle, so overrides of that cycle's hooks no longer apply.
-            (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.revoke_hooks(),
-            (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
+            Some(Event::HookSkipped(e)) if e.hook == Hook::AfterNode => self.revoke_hooks(),
+            Some(Event::HookEnded(e)) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
                 self.revoke_hooks();
             }
             _ => {}

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Folded;
-use crate::aggregate::{CheckedLicense, Extension, Update};
+use crate::aggregate::Update;
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::reason;
-use crate::update::event::{Event, NodeRolledBack, NodeUpdated};
+use crate::update::event::{CheckedLicense, Event, NodeRolledBack, NodeUpdated, UpdatePlanned};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct LicenseState {
@@ -18,10 +18,12 @@ pub(in crate::aggregate) struct LicenseState {
 
 impl LicenseState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
-        match (folded.event, folded.extension) {
-            (_, Some(Extension::Planned(planned))) => self.licensed.clone_from(&planned.licensed),
-            (_, Some(Extension::CaughtUp(checked))) => self.current = Some(checked.clone()),
-            (Some(Event::NodeSelected(_) | Event::CaughtUp(_)), _) => self.current = None,
+        match folded.event {
+            Some(Event::UpdatePlanned(UpdatePlanned { details: Some(planned), .. })) => {
+                self.licensed.clone_from(&planned.licensed)
+            }
+            Some(Event::CaughtUp(e)) => self.current.clone_from(&e.checked_license),
+            Some(Event::NodeSelected(_)) => self.current = None,
             _ => {}
         }
     }

@@ -3,7 +3,6 @@
 use jiff::Timestamp;
 
 use super::Folded;
-use crate::aggregate::Extension;
 use crate::aggregate::current_node::means_down;
 use crate::update::event::Event;
 
@@ -20,12 +19,12 @@ impl RecordedSilence {
     }
 
     pub fn evolve(&mut self, folded: Folded<'_>) {
-        match (folded.event, folded.extension) {
-            (Some(Event::StepDelayed(delay)), _) if means_down(&delay.reason) => self.report(folded.recorded.at),
-            (Some(Event::UpdateParked(parked)), _) if means_down(&parked.code) => self.report(folded.recorded.at),
-            (Some(Event::StepDelayed(_)), _) => self.is_interrupted = true,
-            (Some(event), _) if event.node_in_turn().is_some() => self.since = None,
-            (_, Some(Extension::RestartAwaited(_) | Extension::RestartSeen(_) | Extension::ScavengeStarted(_))) => {
+        match folded.event {
+            Some(Event::StepDelayed(delay)) if means_down(&delay.reason) => self.report(folded.recorded.at),
+            Some(Event::UpdateParked(parked)) if means_down(&parked.code) => self.report(folded.recorded.at),
+            Some(Event::StepDelayed(_)) => self.is_interrupted = true,
+            Some(event) if event.node_in_turn().is_some() => self.since = None,
+            Some(Event::RestartAwaited(_) | Event::RestartSeen(_) | Event::ScavengeStarted(_)) => {
                 self.since = None;
             }
             _ => {}

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::{Folded, IntentRecord, ends_a_node_update};
+use crate::aggregate::LastRun;
 use crate::aggregate::features::scavenge::ScavengeState;
-use crate::aggregate::{CommandTerms, DeclaredRestart, Extension, LastRun, Outcome, TaskResult};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::reason;
 use crate::domain::time::Moment;
-use crate::update::event::{Event, TaskEnded};
+use crate::update::event::{CommandTerms, DeclaredRestart, Event, Outcome, TaskEnded};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct TaskState {
@@ -54,33 +54,29 @@ pub(in crate::aggregate) struct PendingRestart {
 impl TaskState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         self.scavenge.evolve(folded);
-        match (folded.event, folded.extension) {
-            (Some(event), _) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
+        match folded.event {
+            Some(event) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
                 self.run = None;
                 self.restart = None;
                 self.may_have_run = false;
                 self.interruptions = 0;
             }
-            (Some(Event::TaskStarted(e)), extension) => {
-                let terms = if let Some(Extension::TaskStarted(fields)) = extension { fields.terms() } else { None };
+            Some(Event::TaskStarted(e)) => {
                 // Older workers recorded no end for an interrupted attempt.
                 let is_rerun =
                     self.may_have_run || self.run.as_ref().is_some_and(|run| run.is_rerun || run.ended.is_none());
                 self.run = Some(TaskRun {
                     id: e.run,
                     announced: folded.intent_record(),
-                    terms,
+                    terms: e.terms(),
                     node_responded: e.baseline.is_some(),
                     is_rerun,
                     ended: None,
                     process_after: None,
                 });
             }
-            (Some(Event::TaskEnded(e)), extension) => {
-                let result = if let Some(Extension::TaskEnded(result)) = extension { Some(result) } else { None };
-                self.end(e, result, folded.recorded.seen);
-            }
-            (_, Some(Extension::RestartAwaited(e))) => {
+            Some(Event::TaskEnded(e)) => self.end(e, folded.recorded.seen),
+            Some(Event::RestartAwaited(e)) => {
                 if let Some(pending) = &mut self.restart {
                     pending.serving = Some(e.process);
                 }
@@ -88,12 +84,13 @@ impl TaskState {
                     run.process_after = Some(e.process);
                 }
             }
-            (_, Some(Extension::RestartSeen(_) | Extension::RestartNotSeen(_))) => self.restart = None,
+            Some(Event::RestartSeen(_) | Event::RestartNotSeen(_)) => self.restart = None,
             _ => {}
         }
     }
 
-    fn end(&mut self, ended: &TaskEnded, result: Option<&TaskResult>, seen: Moment) {
+    fn end(&mut self, ended: &TaskEnded, seen: Moment) {
+        let result = ended.result.as_ref();
         let outcome = match result {
             Some(result) => result.outcome,
             None => outcome_of_older_worker(ended),

@@ -20,7 +20,9 @@ macro_rules! with_requester {
 
 mod admission;
 mod commands;
+mod details;
 mod facts;
+mod features;
 
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value;
@@ -29,7 +31,12 @@ use crate::domain::ids::NodeName;
 
 pub use admission::*;
 pub use commands::*;
+pub use details::*;
 pub use facts::*;
+pub use features::*;
+
+pub use crate::domain::survey_details::ManagedNode;
+pub use crate::update::refusal::Refusal;
 
 /// Who may append an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +45,8 @@ pub enum Kind {
     Command,
     /// Only the lease holder may append a fact.
     Fact,
+    /// A fact of a feature, which is legal in any state of the lifecycle. It counts only if a worker has written it.
+    Feature,
 }
 
 #[derive(Deserialize)]
@@ -56,19 +65,37 @@ impl<'de> Deserialize<'de> for Event {
     }
 }
 
-/// Maps a group label in `events!` to a [`Kind`]. The `Node` group holds the facts about a single node.
+/// Maps a label in `events!` to a [`Kind`].
 macro_rules! kind {
     (Command) => {
         Kind::Command
     };
-    ($fact:ident) => {
+    (Fact) => {
         Kind::Fact
+    };
+    (Node) => {
+        Kind::Fact
+    };
+    ($feature:ident) => {
+        Kind::Feature
     };
 }
 
 macro_rules! node {
     (Node $event:ident) => {
         Some(&$event.node)
+    };
+    (NodeFeature $event:ident) => {
+        Some(&$event.node)
+    };
+    ($other:ident $event:ident) => {
+        None
+    };
+}
+
+macro_rules! group {
+    (GroupFeature $event:ident) => {
+        Some($event.group.as_str())
     };
     ($other:ident $event:ident) => {
         None
@@ -119,10 +146,17 @@ macro_rules! events {
                 }
             }
 
-            /// The node that the event concerns, if the event is part of a node update.
-            pub fn node_in_turn(&self) -> Option<&NodeName> {
+            /// The node of an event whose type always has one.
+            fn required_node(&self) -> Option<&NodeName> {
                 match self {
                     $($( Event::$name(_event) => node!($word _event), )*)*
+                }
+            }
+
+            /// The Auto Scaling group that the event concerns.
+            pub fn group(&self) -> Option<&str> {
+                match self {
+                    $($( Event::$name(_event) => group!($word _event), )*)*
                 }
             }
         }
@@ -149,4 +183,30 @@ events! {
         NodeUpdated NodeRolledBack NodeFailed;
     Fact: StepDelayed WritesProbed ApprovalAwaited UpdatePaused UpdateResumed UpdateParked;
     Fact: UpdateCompleted UpdateFailed UpdateCancelled UpdateSuperseded;
+    NodeFeature: HookStarted HookEnded HookSkipped HealthChanged RestartAwaited RestartSeen RestartNotSeen
+        ScavengeRequested ScavengeStarted ScavengeEnded TaskStopRequested CapacityReserved
+        CanarySelected LeaderMeasured ElectionPriorityRequested ElectionPriorityRestored ElectionRequested
+        ElectionEnded CanaryStarted CanaryPassed CanaryFailed CanaryReplaced FailoverFailed
+        PeerCallsDenied PeerCallsAccepted;
+    GroupFeature: GroupObserved GroupSuspendRequested GroupSuspended GroupSuspensionLifted GroupResumeRequested
+        GroupResumed GroupLeftSuspended GroupSuspensionRestored;
+    NodeFeature: MemberDown MemberUp ReplicaLeftOut;
+    Feature: QuorumLost QuorumRestored;
+}
+
+impl Event {
+    /// The node that the event concerns.
+    pub fn node(&self) -> Option<&NodeName> {
+        if let Event::StepDelayed(StepDelayed { node, .. }) | Event::ApprovalAwaited(ApprovalAwaited { node, .. }) =
+            self
+        {
+            return node.as_ref();
+        }
+        self.required_node()
+    }
+
+    /// The node, if the event is a step of the lifecycle for it.
+    pub fn node_in_turn(&self) -> Option<&NodeName> {
+        if self.kind() == Kind::Fact { self.required_node() } else { None }
+    }
 }

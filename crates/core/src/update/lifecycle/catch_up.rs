@@ -156,6 +156,7 @@ impl NodeContext<'_> {
             data_kept: self.judge_data(track),
             samples,
             observed: safety::evidence(&self.cluster),
+            checked_license: None,
         })
     }
 

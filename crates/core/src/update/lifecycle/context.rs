@@ -198,6 +198,10 @@ impl NodeContext<'_> {
 
     /// Builds a `ForeignChangeSeen` event: the node is not in the state that this update set or requested.
     pub(super) fn unexpected_state(&self, what: Code, found: String, expected: &str, observed: Vec<Evidence>) -> Event {
+        self.foreign_change(what, found, expected, observed).into()
+    }
+
+    fn foreign_change(&self, what: Code, found: String, expected: &str, observed: Vec<Evidence>) -> ForeignChangeSeen {
         ForeignChangeSeen {
             node: self.node(),
             attempt: self.current.attempt,
@@ -205,8 +209,8 @@ impl NodeContext<'_> {
             found,
             expected: expected.to_owned(),
             observed,
+            refusal: None,
         }
-        .into()
     }
 
     /// Records that the instance was not stopped or not tagged.
@@ -217,7 +221,9 @@ impl NodeContext<'_> {
         expected: &str,
         observed: Vec<Evidence>,
     ) -> Proposal {
-        Proposal::Record(vec![self.unexpected_state(what, refusal.to_string(), expected, observed)], Some(refusal))
+        let change = self.foreign_change(what, refusal.to_string(), expected, observed);
+        let change = ForeignChangeSeen { refusal: Some(refusal), ..change };
+        Proposal::Record(vec![change.into()])
     }
 
     /// The refusal that the state holds as the text `found`.

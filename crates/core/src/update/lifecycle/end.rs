@@ -31,7 +31,9 @@ impl Summary {
     pub(super) fn into_cancellation(self, cancel: &CancelRequested) -> Event {
         let Self { seconds, nodes, elections, not_running } = self;
         match cancel.superseded_by {
-            Some(superseded_by) => UpdateSuperseded { superseded_by, seconds, nodes, elections, not_running }.into(),
+            Some(superseded_by) => {
+                UpdateSuperseded { superseded_by, seconds, nodes, elections, not_running, workloads: None }.into()
+            }
             None => UpdateCancelled {
                 by: cancel.by.clone(),
                 why: cancel.why.clone(),
@@ -39,6 +41,8 @@ impl Summary {
                 nodes,
                 elections,
                 not_running,
+                low_priority_leader: None,
+                workloads: None,
             }
             .into(),
         }
@@ -147,7 +151,7 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
     }
 
     let Summary { seconds, nodes, elections, not_running } = summary(state, observed, now);
-    Some(UpdateCompleted { seconds, nodes, elections, not_running }.into())
+    Some(UpdateCompleted { seconds, nodes, elections, not_running, low_priority_leader: None, workloads: None }.into())
 }
 
 /// Delays a final event, or the park after a failure, until EC2 has described every instance, because both report which
@@ -216,5 +220,15 @@ fn is_in_doubt(member: &PlannedMember, update: &UpdateContext<'_>) -> bool {
 
 pub(super) fn failure_end(state: &State, observed: &Observed<'_>, code: &str, remedy: &str, now: Moment) -> Event {
     let Summary { seconds, nodes, elections, not_running } = summary(state, observed, now);
-    UpdateFailed { code: code.to_owned(), remedy: remedy.to_owned(), seconds, nodes, elections, not_running }.into()
+    UpdateFailed {
+        code: code.to_owned(),
+        remedy: remedy.to_owned(),
+        seconds,
+        nodes,
+        elections,
+        not_running,
+        low_priority_leader: None,
+        workloads: None,
+    }
+    .into()
 }

@@ -140,6 +140,7 @@ impl<'a> UpdateContext<'a> {
                 found: attributed(&seen.instance),
                 expected: "running".into(),
                 observed: self.ec2_evidence(seen),
+                refusal: None,
             });
         }
         None
@@ -154,6 +155,7 @@ impl<'a> UpdateContext<'a> {
             found: seen.instance.instance_type.to_string(),
             expected: self.state.recorded_type(member).to_string(),
             observed: self.type_evidence(seen),
+            refusal: None,
         }
     }
 

@@ -143,6 +143,8 @@ impl NodeContext<'_> {
             baseline,
             process: self.own_entry().map(|own| own.process),
             observed,
+            disk: None,
+            public_ip: None,
         })
     }
 

@@ -122,7 +122,7 @@ impl NodeContext<'_> {
             return next;
         }
 
-        if let Proposal::Record(facts, _) = &mut next
+        if let Proposal::Record(facts) = &mut next
             && let Proposal::Wait(waiting) = self.outcome_awaited()
         {
             facts.push(StepDelayed::from(waiting).into());

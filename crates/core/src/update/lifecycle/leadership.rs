@@ -58,6 +58,8 @@ impl NodeContext<'_> {
             from: own.process,
             epoch: Some(own.epoch),
             observed: safety::evidence(&self.cluster),
+            followers: None,
+            workloads: None,
         })
     }
 

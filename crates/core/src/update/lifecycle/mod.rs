@@ -108,7 +108,16 @@ impl fmt::Display for Waiting {
 impl From<Waiting> for StepDelayed {
     fn from(waiting: Waiting) -> Self {
         let Waiting { node, step, code, detail, numbers, .. } = waiting;
-        Self { node, step, reason: code.into(), detail, numbers }
+        Self {
+            node,
+            step,
+            reason: code.into(),
+            detail,
+            numbers,
+            freeze_revision: None,
+            unresponsive: Vec::new(),
+            workloads: None,
+        }
     }
 }
 
@@ -214,7 +223,7 @@ fn record(fact: impl Into<Event>) -> Proposal {
 
 /// Records several events in one append.
 fn record_all(facts: impl IntoIterator<Item = Event>) -> Proposal {
-    Proposal::Record(facts.into_iter().collect(), None)
+    Proposal::Record(facts.into_iter().collect())
 }
 
 /// The status of an update, as `--output json` reports it in `verdict`.

@@ -174,7 +174,7 @@ impl NodeContext<'_> {
 
     fn node_updated(&self, instance_type: InstanceType) -> Event {
         let seconds = self.current.phases(self.observed.wall);
-        NodeUpdated { node: self.node(), attempt: 1, instance_type, seconds, observed: vec![] }.into()
+        NodeUpdated { node: self.node(), attempt: 1, instance_type, seconds, observed: vec![], workloads: None }.into()
     }
 
     fn node_rolled_back(&self, instance_type: InstanceType, code: &str, remedy: String) -> Event {

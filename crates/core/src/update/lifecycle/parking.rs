@@ -20,7 +20,7 @@ pub(super) fn is_delayed_for(state: &State, code: &str) -> bool {
 }
 
 pub(super) fn park(code: Code, found: String, remedy: &str) -> Proposal {
-    record(UpdateParked { code: code.into(), found, remedy: remedy.into() })
+    record(UpdateParked { code: code.into(), found, remedy: remedy.into(), gate: None, unresponsive: Vec::new() })
 }
 
 /// Parks the update, or waits for an operator if it is already parked with this code.
@@ -54,5 +54,7 @@ pub(super) fn park_if_delayed_too_long(next: Proposal, state: &State, now: Momen
         code: waiting.code.into(),
         found: format!("the update has been waiting for {}: {}", lasting(delayed_for), waiting.detail),
         remedy: format!("{warning}fix the cause, and the update continues automatically"),
+        gate: None,
+        unresponsive: Vec::new(),
     })
 }

@@ -37,9 +37,8 @@ pub struct Restarts {
 pub enum Proposal {
     /// Make this call, if it passes the audit.
     Act(Action),
-    /// Append these events, conditional on the revision that was folded. The refusal belongs to the
-    /// `ForeignChangeSeen` among them.
-    Record(Vec<Event>, Option<Refusal>),
+    /// Append these events, conditional on the revision that was folded.
+    Record(Vec<Event>),
     /// Wait, for the given reason.
     Wait(Waiting),
     /// Wait until `decide` has run the current node's task.
@@ -63,21 +62,21 @@ pub enum Halt {
 impl Proposal {
     /// The events that are proposed, if any.
     pub fn events(&self) -> &[Event] {
-        if let Self::Record(events, _) = self { events } else { &[] }
+        if let Self::Record(events) = self { events } else { &[] }
     }
 
     /// The reason, if this is any kind of wait.
     pub fn waiting(&self) -> Option<&Waiting> {
         match self {
             Self::Wait(w) | Self::TaskRuns(w) | Self::Halted(_, w) | Self::CanaryDue(w) => Some(w),
-            Self::Act(_) | Self::Record(..) | Self::Done(_) => None,
+            Self::Act(_) | Self::Record(_) | Self::Done(_) => None,
         }
     }
 
     pub(super) fn waiting_mut(&mut self) -> Option<&mut Waiting> {
         match self {
             Self::Wait(w) | Self::TaskRuns(w) | Self::Halted(_, w) | Self::CanaryDue(w) => Some(w),
-            Self::Act(_) | Self::Record(..) | Self::Done(_) => None,
+            Self::Act(_) | Self::Record(_) | Self::Done(_) => None,
         }
     }
 

@@ -48,7 +48,8 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
             }
             // The options are stored beside this copy of the request.
             let spec = Spec::new(request.spec.operation.clone());
-            let accepted = UpdateAccepted { request: UpdateRequested { spec, ..request.clone() }, cluster_id };
+            let accepted =
+                UpdateAccepted { request: UpdateRequested { spec, ..request.clone() }, cluster_id, spec: None };
             record_all([accepted.into(), (*plan).into()])
         }
         Planning::Refused(reasons) => reject(reasons),

@@ -222,6 +222,8 @@ impl NodeContext<'_> {
             baseline: None,
             process: None,
             observed: self.ec2_evidence(seen),
+            disk: None,
+            public_ip: None,
         })
     }
 
@@ -543,6 +545,7 @@ impl NodeContext<'_> {
             again,
             ec2: self.ec2(seen),
             observed: self.refusal_evidence(seen, code),
+            ec2_message: None,
         })
     }
 

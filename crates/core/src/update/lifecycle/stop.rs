@@ -172,7 +172,7 @@ impl NodeContext<'_> {
     }
 
     pub(super) fn stopped_and_started(&self, seen: &InstanceSeen) -> Proposal {
-        let Proposal::Record(started, _) = self.started_without_intent(seen) else {
+        let Proposal::Record(started) = self.started_without_intent(seen) else {
             let detail = format!("EC2 reports the instance as {}", seen.instance.state);
             return self.wait(Code::INSTANCE_STARTING, detail, vec![]);
         };

@@ -255,6 +255,7 @@ impl NodeContext<'_> {
             ec2: self.ec2(seen),
             code: code.map(str::to_owned),
             observed,
+            ec2_message: None,
         })
     }
 

@@ -160,7 +160,7 @@ impl ResolvedSpec {
         let CheckInput { members, order, .. } = input;
         let plan = match survey.voters {
             Some(voters) if !members.is_empty() => {
-                Some(UpdatePlanned { voters, members, order, checks: checks.clone(), digest })
+                Some(UpdatePlanned { voters, members, order, checks: checks.clone(), digest, details: None })
             }
             Some(_) | None => None,
         };

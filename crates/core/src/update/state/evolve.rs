@@ -2,7 +2,7 @@
 
 use super::super::event::*;
 use super::facts::is_intentional;
-use super::{ADDED_TYPES, Body, End, Recorded, State, node_of};
+use super::{Body, End, Recorded, State};
 use crate::domain::ids::Revision;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
@@ -37,11 +37,7 @@ impl State {
         }
 
         match &recorded.body {
-            Body::Event(event) => self.evolve_known(recorded, event),
-            Body::Newer { type_name } if ADDED_TYPES.contains(&type_name.as_str()) => {
-                self.apply_added(recorded, type_name);
-                true
-            }
+            Body::Event(event) => self.evolve_feature(recorded, event) || self.evolve_known(recorded, event),
             Body::Newer { type_name } => {
                 self.mark_invalid(recorded, format!("{type_name} was written by a newer worker"));
                 false
@@ -53,7 +49,7 @@ impl State {
         }
     }
 
-    /// Like [`Self::try_evolve`], for an [`Event`] after the first.
+    /// Like [`Self::try_evolve`], for a command or a fact of the lifecycle.
     fn evolve_known(&mut self, recorded: &Recorded, event: &Event) -> bool {
         if self.broken.is_some() && !self.applies_to_invalid_history(event) {
             return false;
@@ -71,27 +67,6 @@ impl State {
         }
         self.track_suspension(recorded.seen);
         is_legal
-    }
-
-    /// Applies the part of an added event that its type alone determines. `aggregate` folds the data.
-    fn apply_added(&mut self, recorded: &Recorded, type_name: &str) {
-        let is_progress = match type_name {
-            "CanaryFailed" => {
-                self.fail(reason::CANARY_FAILED, "see the event CanaryFailed", recorded.revision);
-                true
-            }
-            "CanarySelected" | "LeaderMeasured" | "CanaryStarted" | "CanaryPassed" | "CanaryReplaced" => true,
-            "ElectionRequested" | "ElectionPriorityRestored" => true,
-            "ScavengeRequested" => self.parked.as_ref().is_some_and(|parked| parked.code == reason::CATCH_UP_STALLED),
-            "PeerCallsAccepted" => self.parked.as_ref().is_some_and(|parked| parked.code == reason::PEER_CALLS_DENIED),
-            _ => false,
-        };
-
-        if is_progress && self.broken.is_none() {
-            self.delayed = None;
-            self.unpark();
-            self.track_suspension(recorded.seen);
-        }
     }
 
     fn evolve_first(&mut self, body: &Body) {
@@ -122,7 +97,7 @@ impl State {
         // Otherwise the node that is down would stay down.
         if let Some(current) = &self.in_hand
             && current.step.out_of_service()
-            && node_of(event) == Some(&current.node)
+            && event.node() == Some(&current.node)
         {
             return true;
         }
@@ -148,7 +123,7 @@ impl State {
     }
 
     /// Excludes the time for which the update was suspended from the current node's timeout.
-    fn track_suspension(&mut self, seen: Moment) {
+    pub(super) fn track_suspension(&mut self, seen: Moment) {
         if self.stands_still() {
             self.still_since.get_or_insert(seen);
             return;

@@ -4,6 +4,7 @@ mod commands;
 mod current_node;
 mod evolve;
 mod facts;
+mod features;
 mod node;
 mod queries;
 mod recorded;

@@ -2,51 +2,10 @@
 
 use uuid::Uuid;
 
-use crate::domain::ids::{NodeName, Revision};
+use crate::domain::ids::{Address, Revision};
 use crate::domain::time::Moment;
-use crate::update::event::{ApprovalAwaited, Event, StepDelayed, UpdateRequested};
-
-/// Event types that `aggregate` folds. Only those of a canary affect the node lifecycle.
-pub(crate) const ADDED_TYPES: &[&str] = &[
-    "HookStarted",
-    "HookEnded",
-    "HookSkipped",
-    "HealthChanged",
-    "RestartAwaited",
-    "RestartSeen",
-    "RestartNotSeen",
-    "ScavengeRequested",
-    "ScavengeStarted",
-    "ScavengeEnded",
-    "TaskStopRequested",
-    "CapacityReserved",
-    "CanarySelected",
-    "LeaderMeasured",
-    "ElectionPriorityRequested",
-    "ElectionPriorityRestored",
-    "ElectionRequested",
-    "ElectionEnded",
-    "CanaryStarted",
-    "CanaryPassed",
-    "CanaryFailed",
-    "CanaryReplaced",
-    "FailoverFailed",
-    "PeerCallsDenied",
-    "PeerCallsAccepted",
-    "GroupObserved",
-    "GroupSuspendRequested",
-    "GroupSuspended",
-    "GroupSuspensionLifted",
-    "GroupResumeRequested",
-    "GroupResumed",
-    "GroupLeftSuspended",
-    "GroupSuspensionRestored",
-    "MemberDown",
-    "MemberUp",
-    "ReplicaLeftOut",
-    "QuorumLost",
-    "QuorumRestored",
-];
+use crate::update::event::{Event, UpdateRequested};
+use crate::update::fields::UnusedField;
 
 /// An event of the stream, as it was read.
 #[derive(Clone, Debug, PartialEq)]
@@ -58,9 +17,24 @@ pub struct Recorded {
     /// When this process first saw the event, on the monotonic clock. For decisions.
     pub seen: Moment,
     pub body: Body,
+    /// Empty unless this is the request.
+    pub request_extras: RequestExtras,
+}
+
+/// What a stored request has besides its [`UpdateRequested`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RequestExtras {
+    /// The fields that have no effect.
+    pub(crate) unused_fields: Vec<UnusedField>,
+    /// The members that the requester saw. Empty if it recorded none.
+    pub(crate) members: Vec<Address>,
 }
 
 impl Recorded {
+    pub fn new(revision: Revision, id: Uuid, at: jiff::Timestamp, seen: Moment, body: impl Into<Body>) -> Self {
+        Self { revision, id, at, seen, body: body.into(), request_extras: RequestExtras::default() }
+    }
+
     /// The event, if it could be parsed.
     pub fn event(&self) -> Option<&Event> {
         match &self.body {
@@ -83,15 +57,12 @@ pub enum Body {
     Event(Box<Event>),
     /// A client's event that cannot be parsed. It is refused.
     Unreadable { type_name: String, problem: String },
-    /// An event type that [`Event`] lacks: either a later addition, which this fold ignores, or one from a newer
-    /// worker.
+    /// An event of a newer worker: an unknown type, or data that cannot be parsed. It parks the update.
     Newer { type_name: String },
 }
 
-/// The node that a fact concerns.
-pub fn node_of(event: &Event) -> Option<&NodeName> {
-    if let Event::StepDelayed(StepDelayed { node, .. }) | Event::ApprovalAwaited(ApprovalAwaited { node, .. }) = event {
-        return node.as_ref();
+impl From<Event> for Body {
+    fn from(event: Event) -> Self {
+        Self::Event(Box::new(event))
     }
-    event.node_in_turn()
 }

@@ -93,7 +93,7 @@ fn the_alert_after_a_command_claims_no_restart_that_was_never_tried() {
     case.age_events(60);
 
     let entries = case.next_entries();
-    let Some(Event::UpdateParked(park)) = entries[0].event() else { panic!("{entries:?}") };
+    let Event::UpdateParked(park) = &entries[0] else { panic!("{entries:?}") };
     assert!(park.found.ends_with("although its instance is running (refused)"), "{}", park.found);
 }
 

@@ -112,7 +112,7 @@ fn a_node_that_kept_running_through_its_task_has_kept_its_data() {
     case.age_events(30);
 
     let entries = case.next_entries();
-    let Some(Event::CaughtUp(caught_up)) = entries[0].event() else { panic!("{entries:?}") };
+    let Event::CaughtUp(caught_up) = &entries[0] else { panic!("{entries:?}") };
     assert_eq!(caught_up.data_kept.how, "its process did not restart");
 }
 

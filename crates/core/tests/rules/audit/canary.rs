@@ -1,9 +1,8 @@
 //! Tests of a canary's selection, its elections, the priorities that they change, and its verdict.
 
-use esdb_rollout_core::aggregate::{
-    CommandReport, Decision, EffectReport, Extension, GateName, Hook, NewEntry, ProbeStatus,
-};
+use esdb_rollout_core::aggregate::{CommandReport, Decision, EffectReport, ProbeStatus};
 use esdb_rollout_core::update::action::{Again, CallOutcome};
+use esdb_rollout_core::update::event::{GateName, Hook};
 
 use super::case::{Case, entry_outline, outline};
 use super::decisions::{Fact, done_of, in_doubt};
@@ -15,16 +14,16 @@ const RESTORING: &str = "canary: restoring the priority of esdb-1 to 0";
 
 /// The outline of the next step, with the details that distinguish a canary's steps.
 fn step(case: &mut Case) -> String {
-    let detailed = |entry: &NewEntry| match (entry.event(), entry.extension()) {
-        (Some(Event::ApprovalAwaited(awaited)), _) => format!("ApprovalAwaited {:?}", awaited.gate),
-        (_, Some(Extension::CanaryFailed(failed))) => format!("CanaryFailed {:?}", failed.fault),
-        (_, Some(Extension::ElectionPriorityRequested(change))) => {
+    let detailed = |entry: &Event| match entry {
+        Event::ApprovalAwaited(awaited) => format!("ApprovalAwaited {:?}", awaited.gate),
+        Event::CanaryFailed(failed) => format!("CanaryFailed {:?}", failed.fault),
+        Event::ElectionPriorityRequested(change) => {
             format!("ElectionPriorityRequested {} {}", change.node, change.priority)
         }
-        (_, Some(Extension::ElectionRequested(election))) => {
+        Event::ElectionRequested(election) => {
             format!("ElectionRequested {} {:?}", election.node, election.purpose)
         }
-        (_, Some(Extension::ElectionEnded(ended))) => {
+        Event::ElectionEnded(ended) => {
             format!("ElectionEnded {:?}: {}", ended.outcome, ended.reason.as_deref().unwrap_or_default())
         }
         _ => entry_outline(entry),

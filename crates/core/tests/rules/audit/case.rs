@@ -1,13 +1,13 @@
 //! A fixture for tests of `Update::decide`: events and observations in, the next decision out.
 
-use esdb_rollout_core::aggregate::{
-    AcceptedCalls, CommandReport, Decision, Entry, Extension, Hook, Inputs, NewEntry, ResolvedSpec, Signals, Update,
-};
+use esdb_rollout_core::aggregate::{AcceptedCalls, CommandReport, Decision, Inputs, ResolvedSpec, Signals, Update};
+use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::auto_scaling::{Group, GroupAccess, REPLACING_PROCESSES};
 use esdb_rollout_core::domain::environment::Environment;
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_core::update::event::Hook;
 use esdb_rollout_core::update::observed::Survey;
 use esdb_rollout_core::update::task::Run;
 
@@ -143,7 +143,7 @@ impl Case {
     }
 
     /// The events as they are read. Unlike [`Self::fold`], it accepts an invalid history.
-    pub(super) fn entries(&self) -> Vec<Entry> {
+    pub(super) fn entries(&self) -> Vec<Recorded> {
         let mut entries = Vec::new();
         for ((event_type, data), revision) in self.scenario.events.iter().zip(0..) {
             let stored = StoredEvent {
@@ -157,7 +157,7 @@ impl Case {
                 is_json: true,
                 created: jiff::Timestamp::UNIX_EPOCH,
             };
-            entries.push(Entry::decode(&stored, self.seen.get(revision as usize).copied().unwrap_or(ago(1))));
+            entries.push(decode(&stored, self.seen.get(revision as usize).copied().unwrap_or(ago(1))));
         }
         entries
     }
@@ -165,7 +165,7 @@ impl Case {
     pub(super) fn fold(&self) -> Update {
         let mut update = Update::default();
         for entry in self.entries() {
-            assert!(matches!(entry.recorded.body, Body::Event(_)) || entry.extension.is_some(), "{entry:?}");
+            assert!(entry.event().is_some(), "{entry:?}");
             update.evolve(&entry);
         }
         assert_eq!(update.state().broken, None);
@@ -232,11 +232,11 @@ pub(super) fn outline(decision: &Decision) -> String {
     }
 }
 
-pub(super) fn entry_outline(entry: &NewEntry) -> String {
-    match (entry.event(), entry.extension()) {
-        (Some(Event::StepDelayed(delayed)), _) => format!("StepDelayed {}", delayed.reason),
-        (Some(Event::UpdateParked(parked)), _) => format!("UpdateParked {}", parked.code),
-        (_, Some(Extension::HookStarted(started))) => format!("HookStarted {} {}", started.command, started.node),
+pub(super) fn entry_outline(entry: &Event) -> String {
+    match entry {
+        Event::StepDelayed(delayed) => format!("StepDelayed {}", delayed.reason),
+        Event::UpdateParked(parked) => format!("UpdateParked {}", parked.code),
+        Event::HookStarted(started) => format!("HookStarted {} {}", started.command, started.node),
         _ => entry.type_name().to_owned(),
     }
 }

@@ -181,7 +181,7 @@ impl Situation {
             };
             let next = next_step(state, &observed, NOW);
 
-            if let Proposal::Record(facts, _) = &next {
+            if let Proposal::Record(facts) = &next {
                 // Once the events are applied the decision must change, or they would be recorded forever.
                 let mut written = state.clone();
                 facts.iter().for_each(|fact| fold_on(&mut written, NOW, fact));
@@ -287,7 +287,7 @@ fn record_due_events(
         };
 
         // Only a park is listed. A delay shows in the outline of its wait.
-        if matches!(next, Proposal::Record(..)) {
+        if matches!(next, Proposal::Record(_)) {
             write!(text, "{}, ", outline(&next)).unwrap();
         }
         while_waiting.push((ms, fact));
@@ -309,14 +309,26 @@ fn delay_or_park(next: &Proposal) -> Option<Event> {
                 reason: waiting.code.to_owned(),
                 detail: String::new(),
                 numbers: vec![],
+                freeze_revision: None,
+                unresponsive: Vec::new(),
+                workloads: None,
             };
             Some(delayed.into())
         }
-        Proposal::Record(facts, _) => {
+        Proposal::Record(facts) => {
             let [Event::UpdateParked(parked)] = &facts[..] else { return None };
             // A start that fails for another cause parks again, with another remedy.
             let remedy = if parked.code == "instanceWillNotStart" { parked.remedy.clone() } else { String::new() };
-            Some(UpdateParked { code: parked.code.clone(), found: String::new(), remedy }.into())
+            Some(
+                UpdateParked {
+                    code: parked.code.clone(),
+                    found: String::new(),
+                    remedy,
+                    gate: None,
+                    unresponsive: Vec::new(),
+                }
+                .into(),
+            )
         }
         _ => None,
     }
@@ -327,7 +339,7 @@ fn outline(next: &Proposal) -> String {
     match next {
         Proposal::Act(Action { call, warrant: Warrant::Intent(_), .. }) => call.to_string(),
         Proposal::Act(Action { call, warrant: Warrant::ReturnTicket(_), .. }) => format!("{call} as a recovery start"),
-        Proposal::Record(facts, _) => facts.iter().map(event_outline).collect::<Vec<_>>().join(" + "),
+        Proposal::Record(facts) => facts.iter().map(event_outline).collect::<Vec<_>>().join(" + "),
         Proposal::Wait(w) | Proposal::TaskRuns(w) | Proposal::Halted(_, w) | Proposal::CanaryDue(w) => {
             // Omit durations, which change every second.
             let numbers = w.numbers.iter().filter(|number| !number.name.starts_with("seconds"));
@@ -342,7 +354,7 @@ fn outline(next: &Proposal) -> String {
 
 /// Formats an event with the fields that distinguish its variants.
 fn event_outline(event: &Event) -> String {
-    let data = serde_json::to_value(event).unwrap()["data"].take();
+    let data = outlined_data(event);
 
     // Only selections need the node's name. Other events are about the current node.
     let subject = if matches!(event, Event::NodeSelected(_) | Event::NodeSkipped(_)) { "node" } else { "attempt" };

@@ -1,7 +1,8 @@
 //! Tests of `Update::audit`. Each takes a decision that was safe, and changes the facts before its execution.
 
-use esdb_rollout_core::aggregate::{Decision, GroupWatch, Hook, Inputs, SideEffect};
+use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs, SideEffect};
 use esdb_rollout_core::domain::auto_scaling::{Group, GroupMember, ProcessNames, REQUIRED_PROCESSES};
+use esdb_rollout_core::update::event::Hook;
 
 use super::auto_scaling::{about_to_reboot, about_to_resume, about_to_stop, resume_intent};
 use super::canary::{resignation_intent, with_baseline};

@@ -30,7 +30,7 @@ fn an_event_that_is_read_again_changes_neither_the_update_nor_its_history() {
     let folded = format!("{:?}", history.update());
 
     for entry in entries {
-        let revision = entry.recorded.revision;
+        let revision = entry.revision;
 
         let mut update = history.update().clone();
         update.evolve(&entry);

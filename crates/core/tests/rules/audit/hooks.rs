@@ -1,7 +1,8 @@
 //! Tests hooks whose result is lost, and hooks that the worker's configuration lacks.
 
-use esdb_rollout_core::aggregate::{CommandReport, EffectReport, Extension, Hook, Outcome};
+use esdb_rollout_core::aggregate::{CommandReport, EffectReport};
 use esdb_rollout_core::update::action::CallOutcome;
+use esdb_rollout_core::update::event::{Hook, Outcome};
 
 use super::case::{Case, hook_intent};
 use super::steps::{delayed, parked};
@@ -20,9 +21,9 @@ impl Case {
     #[track_caller]
     fn next_skipped_hooks(&mut self) -> Vec<Hook> {
         let entries = self.next_entries();
-        let skipped = entries.iter().filter_map(|entry| {
-            if let Some(Extension::HookSkipped(skipped)) = entry.extension() { Some(skipped.hook) } else { None }
-        });
+        let skipped = entries
+            .iter()
+            .filter_map(|entry| if let Event::HookSkipped(skipped) = entry { Some(skipped.hook) } else { None });
         skipped.collect()
     }
 }
@@ -38,7 +39,7 @@ fn a_hook_whose_exit_was_not_seen_has_failed() {
         case.finish_effect(hook_intent(Hook::BeforeNode, "drain"), report);
 
         let entries = case.next_entries();
-        let Some(Extension::HookEnded(ended)) = entries[0].extension() else { panic!("{entries:?}") };
+        let Event::HookEnded(ended) = &entries[0] else { panic!("{entries:?}") };
         assert_eq!(ended.outcome, outcome);
     }
 }

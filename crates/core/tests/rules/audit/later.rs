@@ -330,7 +330,7 @@ impl Later {
 
 pub(super) fn outline(next: &Proposal) -> String {
     match next {
-        Proposal::Record(facts, _) => facts.iter().map(event_outline).collect::<Vec<_>>().join(", "),
+        Proposal::Record(facts) => facts.iter().map(event_outline).collect::<Vec<_>>().join(", "),
         Proposal::Wait(waiting)
         | Proposal::TaskRuns(waiting)
         | Proposal::Halted(_, waiting)
@@ -349,7 +349,7 @@ pub(super) fn outline(next: &Proposal) -> String {
 }
 
 fn event_outline(event: &Event) -> String {
-    let data = serde_json::to_value(event).unwrap()["data"].take();
+    let data = outlined_data(event);
     let type_name = event.type_name();
     if let Some(code) = data["code"].as_str().or(data["found"].as_str()) {
         return format!("{type_name} {code}");

@@ -400,9 +400,7 @@ fn an_end_at_which_no_node_responds_lists_the_voter_that_was_missing_from_the_pl
     let not_running = |checks: Value| {
         let mut scenario = Scenario { silent: vec![0, 1, 2, 3], ..after(0, &[cancel()]) };
         data_of(&mut scenario.events, "UpdatePlanned")["checks"] = checks;
-        let Proposal::Record(facts, _) = Later::new(&scenario, 60).decision() else {
-            panic!("the update does not end")
-        };
+        let Proposal::Record(facts) = Later::new(&scenario, 60).decision() else { panic!("the update does not end") };
         let [Event::UpdateCancelled(end)] = &facts[..] else { panic!("{facts:?}") };
         end.not_running.clone()
     };

@@ -19,7 +19,7 @@ fn alert_after(facts: &[Fact], mutate: fn(&mut Scenario)) -> Alert {
     // EC2 never describes the other instances, so let the wait for them time out.
     let watch = scenario.watch(&scenario.observations(None), ago(DOWN - 1));
     let next = scenario.next_after(200, &watch);
-    let Proposal::Record(recorded, _) = &next else { panic!("{facts:?}: {next:?}") };
+    let Proposal::Record(recorded) = &next else { panic!("{facts:?}: {next:?}") };
     let [Event::UpdateParked(parked)] = recorded.as_slice() else { panic!("{facts:?}: {next:?}") };
     assert_eq!(parked.code, "heldAfterFailure");
 

@@ -1,7 +1,5 @@
 //! Tests what the stream shows about members that go down outside the update's plan.
 
-use esdb_rollout_core::aggregate::Extension;
-
 use super::case::Case;
 use super::*;
 
@@ -28,7 +26,7 @@ fn flaps_after(earlier: EarlierOutage) -> bool {
     case.signals.outages.observe(&update, &watch, &BTreeMap::new(), NOW);
 
     let entries = case.next_entries();
-    let Some(Extension::MemberDown(down)) = entries[0].extension() else { panic!("{entries:?}") };
+    let Event::MemberDown(down) = &entries[0] else { panic!("{entries:?}") };
     down.flapping
 }
 

@@ -235,7 +235,7 @@ fn the_remedy_for_an_unexpected_member_gives_its_address_and_a_warning() {
     let mut s = Scenario { unexpected_member: Some(NodeState::Follower), tags: [None, None], ..valid() };
     s.events.pop();
 
-    let Proposal::Record(facts, _) = s.next() else { panic!("{:?}", s.next()) };
+    let Proposal::Record(facts) = s.next() else { panic!("{:?}", s.next()) };
     let [Event::NodeFailed(failed)] = facts.as_slice() else { panic!("{facts:?}") };
 
     let parts =

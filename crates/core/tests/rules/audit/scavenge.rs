@@ -1,7 +1,8 @@
 //! Tests when a scavenge run is started, stopped or given up, and how the node's task then ends.
 
-use esdb_rollout_core::aggregate::{EffectReport, Extension, NewEntry, Outcome, ScavengePoll, TaskResult};
+use esdb_rollout_core::aggregate::{EffectReport, ScavengePoll};
 use esdb_rollout_core::update::action::{Again, CallOutcome};
+use esdb_rollout_core::update::event::{Outcome, TaskResult};
 
 use super::case::Case;
 use super::decisions::{Fact, done};
@@ -50,10 +51,8 @@ impl Case {
     #[track_caller]
     fn next_task_end(&mut self) -> (TaskResult, String) {
         let entries = self.next_entries();
-        match entries.last().map(|entry| (entry.event(), entry.extension())) {
-            Some((Some(Event::TaskEnded(ended)), Some(Extension::TaskEnded(result)))) => {
-                (result.clone(), ended.code.clone().unwrap_or_default())
-            }
+        match entries.last() {
+            Some(Event::TaskEnded(ended)) => (ended.result.clone().unwrap(), ended.code.clone().unwrap_or_default()),
             _ => panic!("{entries:?}"),
         }
     }
@@ -62,7 +61,7 @@ impl Case {
     #[track_caller]
     fn next_run_outcome(&mut self) -> Outcome {
         let entries = self.next_entries();
-        let Some(Extension::ScavengeEnded(ended)) = entries[0].extension() else { panic!("{entries:?}") };
+        let Event::ScavengeEnded(ended) = &entries[0] else { panic!("{entries:?}") };
         ended.outcome
     }
 }
@@ -218,10 +217,10 @@ fn a_scavenge_completes_only_if_each_node_is_known_to_have_reached_a_new_point()
     let succeeded = ("ScavengeEnded", json!({ "step": "createPoint", "outcome": "succeeded" }));
 
     let verified = end_after(&[created, succeeded]);
-    assert_eq!(verified.iter().map(NewEntry::type_name).collect::<Vec<_>>(), ["UpdateCompleted"]);
+    assert_eq!(verified.iter().map(Event::type_name).collect::<Vec<_>>(), ["UpdateCompleted"]);
 
     let unverified = end_after(&[]);
-    let Some(Event::UpdateFailed(failed)) = unverified[0].event() else { panic!("{unverified:?}") };
+    let Event::UpdateFailed(failed) = &unverified[0] else { panic!("{unverified:?}") };
     assert_eq!(failed.code, "scavengeUnverified");
 }
 

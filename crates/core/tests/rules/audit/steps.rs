@@ -1,6 +1,6 @@
 //! Methods of [`Case`] for the age of events, the effects of intents, and the details of the next step.
 
-use esdb_rollout_core::aggregate::{Decision, EffectReport, NewEntry};
+use esdb_rollout_core::aggregate::{Decision, EffectReport};
 
 use super::case::{Case, outline};
 use super::decisions::{Fact, done, selected};
@@ -48,7 +48,7 @@ impl Case {
 
     /// The entries that the next step records.
     #[track_caller]
-    pub(super) fn next_entries(&mut self) -> Vec<NewEntry> {
+    pub(super) fn next_entries(&mut self) -> Vec<Event> {
         entries_of(self.decide_with(|_, _| {}))
     }
 
@@ -59,7 +59,7 @@ impl Case {
 }
 
 #[track_caller]
-pub(super) fn entries_of(decision: Decision) -> Vec<NewEntry> {
+pub(super) fn entries_of(decision: Decision) -> Vec<Event> {
     let Decision::Record(entries) = decision else { panic!("{decision:?}") };
     entries
 }

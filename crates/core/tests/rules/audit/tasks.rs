@@ -1,7 +1,8 @@
 //! Tests the outcome of a command or reboot, and the waits that hold it back.
 
-use esdb_rollout_core::aggregate::{CommandTerms, Decision, EffectReport, Extension, Outcome};
+use esdb_rollout_core::aggregate::{Decision, EffectReport};
 use esdb_rollout_core::update::action::{Again, CallOutcome};
+use esdb_rollout_core::update::event::{CommandTerms, Outcome};
 use esdb_rollout_core::update::limits::HOLD_CALLS_AFTER;
 
 use super::case::Case;
@@ -52,7 +53,7 @@ fn a_node_counts_as_updated_only_if_it_runs_the_expected_version() {
         }));
         assert_eq!(entries[0].type_name(), verdict, "{expected} expected, {reported:?} reported");
 
-        if let Some(Event::NodeFailed(failed)) = entries[0].event() {
+        if let Event::NodeFailed(failed) = &entries[0] {
             assert_eq!(failed.code, "taskFailed");
             assert!(failed.remedy.contains(&format!("but {expected} was expected")), "{}", failed.remedy);
         }
@@ -166,8 +167,8 @@ fn a_new_process_proves_a_reboot_only_if_ec2_accepted_it_or_the_node_responded_b
         case.finish_effect((fact, started), EffectReport::Call(call.clone()));
 
         let entries = case.next_entries();
-        let Some(Extension::TaskEnded(result)) = entries[0].extension() else { panic!("{entries:?}") };
-        assert_eq!(result.outcome, outcome, "{call:?}, responded: {has_responded}");
+        let Event::TaskEnded(result) = &entries[0] else { panic!("{entries:?}") };
+        assert_eq!(result.result.as_ref().unwrap().outcome, outcome, "{call:?}, responded: {has_responded}");
     }
 }
 

@@ -1,8 +1,7 @@
 //! Tests the record of the projections that a leader's resignation interrupts.
 
-use esdb_rollout_core::aggregate::{
-    InterruptedWorkloads, NewEntry, WorkloadError, WorkloadKind, WorkloadList, WorkloadRead,
-};
+use esdb_rollout_core::aggregate::{WorkloadError, WorkloadList, WorkloadRead};
+use esdb_rollout_core::update::event::{InterruptedWorkloads, WorkloadKind};
 
 use super::case::Case;
 use super::decisions::{Fact, done, failed, selected};
@@ -23,9 +22,9 @@ impl Case {
     #[track_caller]
     fn next_projections(&mut self, event_type: &str) -> InterruptedWorkloads {
         let entries = self.next_entries();
-        let [entry @ NewEntry::WithWorkloads(_, workloads)] = &entries[..] else { panic!("{entries:?}") };
+        let [entry] = &entries[..] else { panic!("{entries:?}") };
         assert_eq!(entry.type_name(), event_type);
-        workloads.projections.clone()
+        entry.workloads().unwrap().projections.clone()
     }
 }
 
@@ -123,5 +122,5 @@ fn a_resignation_that_interrupts_nothing_has_no_record() {
 
     assert_eq!(case.next(), "ResignationRequested");
     let entries = case.next_entries();
-    assert!(!matches!(entries[0], NewEntry::WithWorkloads(..)), "{entries:?}");
+    assert!(entries[0].workloads().is_none(), "{entries:?}");
 }

@@ -1,11 +1,12 @@
 //! The notice about a canary's verdict.
 
 use super::notice::{Notice, Severity};
-use crate::aggregate::{Canary, LeaderMeasured, Update, resign_by_hand};
+use crate::aggregate::{Canary, Update, resign_by_hand};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
 use crate::recorded::canary::{measurement, unproven_leader};
 use crate::text::{names, short_seconds};
+use crate::update::event::LeaderMeasured;
 use crate::update::state::End;
 
 /// The verdict, and both leaders' measurements.

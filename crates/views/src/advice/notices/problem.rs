@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use super::notice::{ALERT_DELAY, Notice, Severity};
 use crate::advice::cluster::Status;
 use crate::advice::steps::Situation;
-use crate::aggregate::{Activity, CanarySelected, CurrentNode, History, Service, resign_by_hand};
+use crate::aggregate::{Activity, CurrentNode, History, Service, resign_by_hand};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{
@@ -25,7 +25,7 @@ use crate::summary::progress::Progress;
 use crate::text::commands::{start_command, type_change_command};
 use crate::text::gate::gate_name;
 use crate::text::{names, short_seconds};
-use crate::update::event::Event;
+use crate::update::event::{CanarySelected, Event};
 use crate::update::lifecycle::{describe_change, next_start_after};
 use crate::update::state::{Recorded, State, Step};
 
@@ -522,7 +522,7 @@ mod tests {
     fn a_stalled_update_reports_its_node_as_down_only_while_it_does_not_serve() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(40);
-        let history: History = builder.history.iter().cloned().map(crate::aggregate::Entry::from).collect();
+        let history: History = builder.history.iter().cloned().collect();
         let headline = |state| {
             let mut node = PolledNode::silent(history.state().member(&"esdb-2".into()).unwrap().address.clone());
             node.state = state;

@@ -1,6 +1,6 @@
 //! The warnings about the public addresses that an update's stops have released.
 
-use crate::aggregate::{Extension, History, Warning};
+use crate::aggregate::{History, Warning};
 use crate::domain::reason::Code;
 use crate::update::event::Event;
 use crate::update::state::Body;
@@ -10,13 +10,13 @@ pub(crate) fn warnings(history: &History) -> Vec<Warning> {
     let mut address_at_the_stop = None;
     for recorded in history.recorded() {
         let Body::Event(event) = &recorded.body else { continue };
-        match (&**event, history.extension(recorded.revision)) {
-            (Event::NodeSelected(_), _) => address_at_the_stop = None,
+        match &**event {
+            Event::NodeSelected(_) => address_at_the_stop = None,
             // A repeated request may find the instance without its address already.
-            (_, Some(Extension::StopRequested(stop))) if stop.public_ip.is_some() => {
+            Event::InstanceStopRequested(stop) if stop.public_ip.is_some() => {
                 address_at_the_stop = stop.public_ip.as_ref();
             }
-            (Event::InstanceStopped(stopped), _) => {
+            Event::InstanceStopped(stopped) => {
                 let Some(address) = address_at_the_stop.take() else { continue };
                 let node = &stopped.node;
                 let message = format!(

@@ -3,9 +3,10 @@
 use jiff::Timestamp;
 
 use super::Why;
-use crate::aggregate::{Canary, ElectionPurpose, History};
+use crate::aggregate::{Canary, History};
 use crate::domain::reason::Code;
 use crate::recorded::canary::seconds_left;
+use crate::update::event::ElectionPurpose;
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 use crate::update::measurement::Measurement;
 

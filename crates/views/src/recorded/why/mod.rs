@@ -135,11 +135,12 @@ pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::{Entry, Extension, History, Spec};
+    use crate::aggregate::Spec;
     use crate::domain::reason::WINDOW_CLOSED;
     use crate::recorded::why::blocked::delayed;
     use crate::test_history::{self, HistoryBuilder};
     use crate::update::event::*;
+
     use crate::update::state::fold;
 
     fn of(builder: &HistoryBuilder) -> Why {
@@ -168,6 +169,9 @@ mod tests {
             reason: "paused".into(),
             detail: String::new(),
             numbers: vec![],
+            freeze_revision: None,
+            unresponsive: Vec::new(),
+            workloads: None,
         });
         builder.push(RollbackRequested::default());
         assert_eq!(of(&builder).code, "rollingBack");
@@ -192,6 +196,9 @@ mod tests {
             numbers: [("seconds behind", 7.5), ("try", 3.0)]
                 .map(|(name, value)| Number { name: name.into(), value })
                 .to_vec(),
+            freeze_revision: None,
+            unresponsive: Vec::new(),
+            workloads: None,
         });
         assert_eq!(of(&builder).line(), "voterNotReady: esdb-3 is 7.5 s behind (attempt 3)", "the lag is shown once");
     }
@@ -201,7 +208,16 @@ mod tests {
         let mut builder = HistoryBuilder::planned();
         let detail = "its window is closed; it opens Sat 3 Jan 02:00 (Europe/Madrid)".to_owned();
         let (node, step, reason) = (None, String::new(), WINDOW_CLOSED.to_owned());
-        builder.push(StepDelayed { node, step, reason, detail: detail.clone(), numbers: vec![] });
+        builder.push(StepDelayed {
+            node,
+            step,
+            reason,
+            detail: detail.clone(),
+            numbers: vec![],
+            freeze_revision: None,
+            unresponsive: Vec::new(),
+            workloads: None,
+        });
         let mut state = fold(&builder.history);
         assert_eq!(delayed(&state, builder.now()).unwrap().detail, detail);
         let window = Window { cron: "0 2 * * SAT".into(), minutes: 180, time_zone: "Europe/Madrid".into() };
@@ -303,15 +319,15 @@ mod tests {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).change("esdb-2");
         let (code, found) = ("nodeSilent".to_owned(), "esdb-2 has not answered".to_owned());
-        builder.push(UpdateParked { code, found, remedy: "read the log".into() });
+        builder.push(UpdateParked { code, found, remedy: "read the log".into(), gate: None, unresponsive: Vec::new() });
         assert_eq!(of(&builder).line(), "nodeSilent: esdb-2 has not answered; read the log");
         builder.push(RollbackRequested::default());
         let noted = "nodeSilent: esdb-2 has not answered; a rollback has been requested";
         assert_eq!(of(&builder).line(), format!("{noted}; read the log"));
-        let mut entries: Vec<Entry> = builder.history.iter().cloned().map(Entry::from).collect();
-        let accepted = serde_json::from_value(serde_json::json!({ "spec": Spec::default() })).unwrap();
-        entries[2].extension = Some(Extension::Accepted(accepted));
-        let history: History = entries.into_iter().collect();
+        let accepted =
+            UpdateAccepted { request: test_history::request(), cluster_id: String::new(), spec: Some(Spec::default()) };
+        builder.history[2].body = Event::from(accepted).into();
+        let history = builder.folded();
         assert_eq!(why(test_history::UPDATE, history.state(), &history, builder.now()).unwrap().line(), noted);
     }
 

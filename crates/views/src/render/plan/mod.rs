@@ -25,12 +25,12 @@ pub use self::nearest_size::with_nearest_size;
 pub use self::schedule::{not_yet, past_start};
 pub use self::text::Usage;
 use self::verdict::PlanVerdict;
-use crate::aggregate::{HookNames, ResolvedSpec};
+use crate::aggregate::ResolvedSpec;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::reason::{self, Code, FROZEN};
 use crate::text::operation::planned_erasure;
 use crate::text::server_versions::ServerVersions;
-use crate::update::event::{PlannedCheck, Reason, Role, UpdateRequested};
+use crate::update::event::{HookNames, PlannedCheck, Reason, Role, UpdateRequested};
 use crate::update::plan::Assessment;
 
 /// The planned update of one node.

@@ -4,12 +4,12 @@ use super::fact::Fact;
 use super::nearest_size::with_nearest_size;
 use super::text::Usage;
 use super::{PlanView, canary};
-use crate::aggregate::{Disruption, Hook, Operation, Update};
+use crate::aggregate::{Disruption, Operation, Update};
 use crate::domain::ids::{InstanceType, UpdateId};
 use crate::domain::reason::{Code, FROZEN};
 use crate::text::operation::with_arguments;
 use crate::text::screen::{Form, Screen, Text};
-use crate::update::event::UpdatePlanned;
+use crate::update::event::{Hook, UpdatePlanned};
 
 /// The explanation of `--hold-capacity`, shown below a plan.
 const RESERVED_CAPACITY: &str = "
@@ -257,11 +257,11 @@ impl PlanView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::{HookNames, Spec};
+    use crate::aggregate::Spec;
     use crate::plan::PlannedFreeze;
     use crate::test_history::request;
     use crate::text::operation::erasure_cut_off;
-    use crate::update::event::{UpdateRequested, Window};
+    use crate::update::event::{HookNames, UpdateRequested, Window};
     use crate::update::plan::Assessment;
     use jiff::Timestamp;
 

@@ -1,21 +1,22 @@
 //! The rows of `history` and `watch`: one line per event.
 
-mod added;
+mod features;
 
 use std::fmt;
 
-use crate::aggregate::{Extension, History, describe_foreign_change};
+use crate::aggregate::{History, describe_foreign_change};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::reason::{INSTANCE_NOT_RUNNING, INTERRUPTED, NODE_ANSWERS, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF};
 use crate::domain::words::count;
 use crate::recorded::old_streams::ec2_message_by_text;
 use crate::recorded::why::Why;
+use crate::text::gate::gate_name;
 use crate::text::operation::{change_noun, options, preposition};
 use crate::text::screen::{Form, Screen, Text};
 use crate::text::{names, plain, short_seconds};
 use crate::update::event::*;
-use crate::update::state::{Body, Recorded, node_of};
+use crate::update::state::{Body, Recorded};
 
 /// The row for one event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,39 +36,14 @@ pub struct Line {
 impl Line {
     /// The row for an event of `history`.
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
-        let extension = history.extension(recorded.revision);
-        Self::described_by(recorded, extension, |event| match (event, extension) {
-            (Event::UpdateRequested(e), _) if recorded.revision == Revision(0) => request(e),
-            (Event::UpdateRequested(e), _) => {
-                join([format!("another request for {}", e.cluster), by_and_why(&e.by, &e.why)])
-            }
-            // Otherwise it would read like the worker's own pause for an external change.
-            (Event::UpdatePaused(e), _) if e.by.is_none() && e.why.is_some() && is_requested(&e.why, history) => {
-                by_and_why(&Some("an unknown user".to_owned()), &e.why)
-            }
-            (Event::TaskEnded(e), Some(Extension::TaskEnded(result))) => {
-                added::task_ended(e, result, added::declares_a_restart(recorded.revision, history))
-            }
-            _ => extended_essence(Some(event), extension),
-        })
-    }
-
-    /// The row for an event. `describe` gives the details if the event has a released type.
-    pub(crate) fn described_by(
-        recorded: &Recorded,
-        extension: Option<&Extension>,
-        describe: impl Fn(&Event) -> String,
-    ) -> Self {
-        let (type_name, node, essence) = match (&recorded.body, extension) {
-            (Body::Event(event), _) => (event.type_name().to_owned(), node_of(event).cloned(), describe(event)),
-            (Body::Unreadable { type_name, problem }, _) => (type_name.clone(), None, format!("unreadable: {problem}")),
-            (Body::Newer { type_name }, Some(added)) => {
-                (type_name.clone(), added.node().cloned(), added::essence(added))
-            }
-            (Body::Newer { type_name }, None) if Extension::TYPES.contains(&type_name.as_str()) => {
-                (type_name.clone(), None, String::new())
-            }
-            (Body::Newer { type_name }, None) => {
+        let (type_name, node, essence) = match &recorded.body {
+            Body::Event(event) => (
+                event.type_name().to_owned(),
+                event.node().cloned(),
+                essence_in_history(recorded.revision, event, history),
+            ),
+            Body::Unreadable { type_name, problem } => (type_name.clone(), None, format!("unreadable: {problem}")),
+            Body::Newer { type_name } => {
                 (type_name.clone(), None, "written by a newer version of esdb-rollout".to_owned())
             }
         };
@@ -240,10 +216,6 @@ fn ec2_error(code: &str, message: Option<&str>) -> String {
     message.map_or_else(|| code.to_owned(), |message| format!("{code}: {message}"))
 }
 
-fn foreign_change(e: &ForeignChangeSeen, extension: Option<&Extension>) -> String {
-    format!("{}: {}", e.what, describe_foreign_change(e, extension))
-}
-
 fn start_failed(e: &InstanceStartFailed, ec2_message: Option<&str>) -> String {
     format!("{} as {}: {}", e.instance, e.instance_type, ec2_error(&e.code, ec2_message))
 }
@@ -288,17 +260,32 @@ fn end(what: String, seconds: f64, elections: u32, not_running: &[NodeName]) -> 
     [took, down, what].into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("; ")
 }
 
-/// The details of a row, for a released event with its added fields or for an event of an added type.
-pub fn extended_essence(event: Option<&Event>, extension: Option<&Extension>) -> String {
-    match (event, extension) {
-        (Some(event), Some(fields)) => added::essence_with_fields(event, fields),
-        (Some(event), None) => essence(event),
-        (None, added) => added.map(added::essence).unwrap_or_default(),
+/// Like [`essence`], with what only the other events show.
+fn essence_in_history(revision: Revision, event: &Event, history: &History) -> String {
+    match event {
+        Event::UpdateRequested(e) if revision != Revision(0) => {
+            join([format!("another request for {}", e.cluster), by_and_why(&e.by, &e.why)])
+        }
+        // Otherwise it would read like the worker's own pause for an external change.
+        Event::UpdatePaused(e) if e.by.is_none() && e.why.is_some() && is_requested(&e.why, history) => {
+            by_and_why(&Some("an unknown user".to_owned()), &e.why)
+        }
+        Event::TaskEnded(e @ TaskEnded { result: Some(result), .. }) => {
+            features::task_ended(e, result, features::declares_a_restart(revision, history))
+        }
+        _ => essence(event),
     }
 }
 
 /// The details of a row: a short summary of the event, without its type and node.
 pub fn essence(event: &Event) -> String {
+    match event.low_priority_leader() {
+        Some(leader) => join([summary(event), features::low_priority(leader)]),
+        None => summary(event),
+    }
+}
+
+fn summary(event: &Event) -> String {
     match event {
         Event::UpdateRequested(e) => request(e),
         Event::PauseRequested(e) => by_and_why(&e.by, &e.why),
@@ -318,12 +305,12 @@ pub fn essence(event: &Event) -> String {
             };
             format!("{}, {because}", e.worker)
         }
-        Event::UpdateAccepted(e) => format!("cluster {}", e.cluster_id),
+        Event::UpdateAccepted(e) => features::accepted(e),
         Event::UpdateRejected(e) => reasons(&e.reasons),
         Event::UpdatePlanned(e) => {
             let voters = count(e.voters.0 as usize, "voter");
             let nodes = count(e.members.len(), "node");
-            format!("{nodes} ({voters}), order: {}", names(&e.order))
+            format!("{nodes} ({voters}), order: {}{}", names(&e.order), optional(&e.details, features::plan_details))
         }
         Event::CommandRefused(e) => {
             format!("{} at revision {}: {}", e.command.type_name, e.command.revision, reasons(&e.reasons))
@@ -346,12 +333,15 @@ pub fn essence(event: &Event) -> String {
         Event::InstanceStarted(e) => {
             join([format!("{} as {}", e.instance, e.instance_type), recovery_start(e.return_ticket)])
         }
-        Event::InstanceStartFailed(e) => start_failed(e, ec2_message_by_text(&e.code, &e.observed)),
+        Event::InstanceStartFailed(e) => {
+            start_failed(e, e.ec2_message.as_deref().or_else(|| ec2_message_by_text(&e.code, &e.observed)))
+        }
         Event::InstanceRebootRequested(e) => e.instance.to_string(),
         Event::InstanceRebooted(e) => {
-            rebooted(e, e.code.as_ref().and_then(|code| ec2_message_by_text(code, &e.observed)))
+            rebooted(e, e.ec2_message.as_deref().or_else(|| ec2_message_by_text(e.code.as_ref()?, &e.observed)))
         }
-        Event::TaskStarted(e) => with_attempt(e.attempt, format!("{} on {}", e.task, e.instance)),
+        Event::TaskStarted(e) => features::task_started(e),
+        Event::TaskEnded(e @ TaskEnded { result: Some(result), .. }) => features::task_ended(e, result, false),
         Event::TaskEnded(e) => join([e.task.clone(), task_outcome(e)]),
         Event::CapacityRequested(e) => {
             let places = if e.places > 1 { format!(", {} reservations in total", e.places) } else { String::new() };
@@ -368,8 +358,8 @@ pub fn essence(event: &Event) -> String {
             join([e.instance.to_string(), optional(&e.code, |code| format!("possibly STILL TAGGED: {code}"))])
         }
         Event::NodeRejoined(e) => format!("{}, epoch {}", e.state, e.epoch),
-        Event::CaughtUp(e) => caught_up(e),
-        Event::ForeignChangeSeen(e) => foreign_change(e, None),
+        Event::CaughtUp(e) => join([caught_up(e), optional(&e.checked_license, features::license)]),
+        Event::ForeignChangeSeen(e) => format!("{}: {}", e.what, describe_foreign_change(e)),
         Event::PriorityRestorationRequested(e) => with_attempt(e.attempt, format!("to {}", e.priority)),
         Event::PriorityRestored(e) => {
             let by = match e.by {
@@ -382,10 +372,13 @@ pub fn essence(event: &Event) -> String {
         Event::NodeRolledBack(e) => format!("running as {}; {}: {}", e.instance_type, e.code, e.remedy),
         Event::NodeFailed(e) => format!("{}; {}: {}", e.left_in, e.code, e.remedy),
         Event::StepDelayed(e) => Why::of_delay(e).what(),
-        Event::WritesProbed(e) => e.too_much().unwrap_or_else(|| e.writes.to_string()),
+        Event::WritesProbed(e) => features::writes_probed(e),
         Event::ApprovalAwaited(e) => format!("{}: {}", e.gate, e.detail),
         Event::UpdatePaused(e) => by_and_why(&e.by, &e.why),
         Event::UpdateResumed(e) => by_and_why(&e.by, &e.why),
+        Event::UpdateParked(e @ UpdateParked { gate: Some(gate), .. }) => {
+            format!("at the {} gate: {}", gate_name(*gate), Why::of_parked(e).line())
+        }
         Event::UpdateParked(e) => Why::of_parked(e).line(),
         Event::UpdateCompleted(e) => {
             let left = e.nodes.iter().filter_map(|n| n.left_in.as_ref().map(|left| format!("{} {left}", n.node)));
@@ -396,17 +389,54 @@ pub fn essence(event: &Event) -> String {
         Event::UpdateSuperseded(e) => {
             end(format!("superseded by {}", e.superseded_by), e.seconds, e.elections, &e.not_running)
         }
+        Event::HookStarted(_)
+        | Event::HookEnded(_)
+        | Event::HookSkipped(_)
+        | Event::HealthChanged(_)
+        | Event::RestartAwaited(_)
+        | Event::RestartSeen(_)
+        | Event::RestartNotSeen(_)
+        | Event::ScavengeRequested(_)
+        | Event::ScavengeStarted(_)
+        | Event::ScavengeEnded(_)
+        | Event::TaskStopRequested(_)
+        | Event::CapacityReserved(_)
+        | Event::CanarySelected(_)
+        | Event::LeaderMeasured(_)
+        | Event::ElectionPriorityRequested(_)
+        | Event::ElectionPriorityRestored(_)
+        | Event::ElectionRequested(_)
+        | Event::ElectionEnded(_)
+        | Event::CanaryStarted(_)
+        | Event::CanaryPassed(_)
+        | Event::CanaryFailed(_)
+        | Event::CanaryReplaced(_)
+        | Event::FailoverFailed(_)
+        | Event::PeerCallsDenied(_)
+        | Event::PeerCallsAccepted(_)
+        | Event::GroupObserved(_)
+        | Event::GroupSuspendRequested(_)
+        | Event::GroupSuspended(_)
+        | Event::GroupSuspensionLifted(_)
+        | Event::GroupResumeRequested(_)
+        | Event::GroupResumed(_)
+        | Event::GroupLeftSuspended(_)
+        | Event::GroupSuspensionRestored(_)
+        | Event::MemberDown(_)
+        | Event::MemberUp(_)
+        | Event::ReplicaLeftOut(_)
+        | Event::QuorumLost(_)
+        | Event::QuorumRestored(_) => features::essence(event),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::Entry;
     use crate::test_history::HistoryBuilder;
 
     fn text(history: &[Recorded]) -> String {
-        let folded = history.iter().cloned().map(Entry::from).collect();
+        let folded = history.iter().cloned().collect();
         history.iter().map(|r| format!("{}\n", Line::in_history(r, &folded))).collect()
     }
 
@@ -414,7 +444,14 @@ mod tests {
     fn a_whole_update() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-1", Role::Leader).resign("esdb-1").change("esdb-1");
-        builder.push(UpdateCompleted { seconds: 89.0, nodes: vec![], elections: 1, not_running: vec![] });
+        builder.push(UpdateCompleted {
+            seconds: 89.0,
+            nodes: vec![],
+            elections: 1,
+            not_running: vec![],
+            low_priority_leader: None,
+            workloads: None,
+        });
         assert_eq!(
             text(&builder.history),
             "\
@@ -480,6 +517,8 @@ mod tests {
             nodes: vec![],
             elections: 0,
             not_running: vec!["esdb-2".into()],
+            low_priority_leader: None,
+            workloads: None,
         };
         assert_eq!(
             essence(&failed.into()),

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Entry as Decoded;
+use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::ids::{Revision, UpdateId};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_core::update::state::Recorded;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -34,7 +35,7 @@ impl Entry {
     }
 
     /// The event as the product reads it, for the checks of what users are shown.
-    pub fn decode(&self, update: Uuid) -> Decoded {
+    pub fn decode(&self, update: Uuid) -> Recorded {
         let stored = StoredEvent {
             stream: UpdateId(update).stream(),
             revision: Revision(self.revision),
@@ -46,7 +47,7 @@ impl Entry {
             is_json: true,
             created: START + self.at,
         };
-        Decoded::decode(&stored, Moment::default())
+        decode(&stored, Moment::default())
     }
 
     pub(super) fn is_one_of(&self, kinds: &[&str]) -> bool {

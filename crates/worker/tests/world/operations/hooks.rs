@@ -1,9 +1,9 @@
 //! Hooks, and the gates that `retry` overrides.
 
-use esdb_rollout_core::aggregate::{GateName, Operation, Spec};
+use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
-use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested, RollbackRequested};
+use esdb_rollout_core::update::event::{CancelRequested, GateName, PauseRequested, ResumeRequested, RollbackRequested};
 use esdb_rollout_rig::{Rig, quick_world, world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_worker::RunResult;

@@ -1,11 +1,11 @@
 //! Recovery of a task or a write probe after a worker crash, and of an instance that is stopped during a task.
 
-use esdb_rollout_core::aggregate::{Extension, GateName, Operation, Outcome, ProbeSpec, Spec};
+use esdb_rollout_core::aggregate::{Operation, ProbeSpec, Spec};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
-use esdb_rollout_core::update::event::{CancelRequested, Event, PauseRequested, ResumeRequested};
-use esdb_rollout_core::update::state::Body;
+use esdb_rollout_core::update::event::{CancelRequested, Event, GateName, Outcome, PauseRequested, ResumeRequested};
+use esdb_rollout_core::update::state::{Body, Recorded};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_views::timeline::Line;
@@ -256,9 +256,8 @@ async fn ec2s_message_for_a_failed_start_is_a_field_of_the_event() {
     rig.run_to_end(request("m6i.xlarge"), LIMIT).await;
 
     let stream = rig.read().await;
-    let is_failure = |revision| matches!(stream.extension(revision), Some(Extension::StartFailed(_)));
-    let mut failure =
-        stream.recorded().iter().find(|recorded| is_failure(recorded.revision)).expect("a failed start").clone();
+    let is_failure = |recorded: &&Recorded| matches!(recorded.event(), Some(Event::InstanceStartFailed(e)) if e.ec2_message.is_some());
+    let mut failure = stream.recorded().iter().find(is_failure).expect("a failed start").clone();
 
     // The history shows the message without the evidence that older workers stored it in.
     let Body::Event(event) = &mut failure.body else { panic!("{stream}") };

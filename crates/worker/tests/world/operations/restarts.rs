@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use esdb_rollout_core::aggregate::{GateName, OnRestartTimeout, Outcome};
-use esdb_rollout_core::update::event::{CancelRequested, PauseRequested, ResumeRequested};
+use esdb_rollout_core::update::event::{
+    CancelRequested, GateName, OnRestartTimeout, Outcome, PauseRequested, ResumeRequested,
+};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::SimWorld;

@@ -1,9 +1,9 @@
 //! Scavenges, judged by whether a secret that was deleted before the request is still on each node's disk.
 
-use esdb_rollout_core::aggregate::{Extension, Operation, Outcome, ScavengeEnded, ScavengeStep, Spec};
+use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_core::update::event::CancelRequested;
+use esdb_rollout_core::update::event::{CancelRequested, Event, Outcome, ScavengeEnded, ScavengeStep};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
 use esdb_rollout_views::trouble::{Account, Heard};
@@ -48,13 +48,16 @@ fn assert_completed_and_erased(rig: &Rig, stream: &Snapshot) {
 
 /// The bytes that each node's task has freed, if it reports them.
 fn bytes_freed_by_tasks(stream: &Snapshot) -> Vec<i64> {
-    stream.extensions().filter_map(|e| if let Extension::TaskEnded(end) = e { end.bytes_freed } else { None }).collect()
+    stream
+        .events()
+        .filter_map(|e| if let Event::TaskEnded(end) = e { end.result.as_ref()?.bytes_freed } else { None })
+        .collect()
 }
 
 /// The runs that have ended. Each node has two: `FinishStopped` and `ReachLatestPoint`. The first node has a third,
 /// `CreatePoint`.
 fn runs(stream: &Snapshot) -> Vec<&ScavengeEnded> {
-    stream.extensions().filter_map(|e| if let Extension::ScavengeEnded(run) = e { Some(run) } else { None }).collect()
+    stream.events().filter_map(|e| if let Event::ScavengeEnded(run) = e { Some(run) } else { None }).collect()
 }
 
 fn status_text(rig: &Rig, stream: &Snapshot) -> String {

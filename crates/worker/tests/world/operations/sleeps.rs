@@ -2,10 +2,11 @@
 
 use std::sync::OnceLock;
 
-use esdb_rollout_core::aggregate::{Extension, ProbeSpec};
+use esdb_rollout_core::aggregate::ProbeSpec;
 use esdb_rollout_core::domain::ids::StreamName;
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::{AppendError, Appended, Clock, EventLog, ReadError, StoredEvent};
+use esdb_rollout_core::update::event::Event;
 use esdb_rollout_rig::quick_world;
 
 use super::*;
@@ -144,7 +145,8 @@ async fn a_probe_that_is_stopped_on_waking_does_not_record_the_sleep_as_measured
     sleep(seconds(30)).await;
 
     let stream = rig.read().await;
-    let Some(Extension::Probed(interval)) = stream.extensions().find(|e| matches!(e, Extension::Probed(_))) else {
+    let Some(interval) = stream.events().find_map(|e| if let Event::WritesProbed(e) = e { e.interval } else { None })
+    else {
         panic!("the write gap is not recorded\n{stream}");
     };
     let measured = interval.measured_until.duration_since(interval.measured_from);

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_views::screen::Form;
@@ -50,7 +51,7 @@ fn the_status_of_every_prefix_and_each_history_stay_the_same() {
 
             let mut history = History::default();
             for event in &events {
-                history.push(Entry::decode(event, Moment::default()));
+                history.push(decode(event, Moment::default()));
                 hash.update(json!(Account::in_history(update, &history, &Heard::default(), event.created)).to_string());
             }
             assert_eq!(history.state().broken, None, "{release}/{file}");

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_core::domain::time::Moment;
@@ -53,7 +54,7 @@ fn edited(events: &[StoredEvent], edit: Edit) -> Vec<StoredEvent> {
 }
 
 fn history(events: &[StoredEvent]) -> History {
-    events.iter().map(|event| Entry::decode(event, Moment::default())).collect()
+    events.iter().map(|event| decode(event, Moment::default())).collect()
 }
 
 fn without_text(data: &mut Value) {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::{Control, or_no_offer};
-use crate::aggregate::Entry;
 use crate::aggregate::follow_up::Meaning;
 use crate::app::admissions::recent_admissions;
 use crate::app::follow_up::Resolved;
@@ -13,7 +12,7 @@ use crate::cli::commands::steer::{POLL_INTERVAL, RESPONSE_TIMEOUT, is_apply_gone
 use crate::domain::ids::ClusterName;
 use crate::foreground::is_paused_by_an_operator;
 use crate::update::event::{Event, UpdateRequested};
-use crate::update::state::State;
+use crate::update::state::{Recorded, State};
 use crate::views::hearing::Hearing;
 use crate::views::trouble::Heard;
 use crate::worker::listen;
@@ -102,7 +101,7 @@ impl Control<'_> {
     /// The update as it would be once `command` is recorded.
     fn with_command(&self, tracked: &Tracked, command: &Event) -> Tracked {
         let revision = tracked.history.next_revision();
-        let entry = Entry::appended(command.clone().into(), revision, fresh_id(), self.clock.wall(), self.clock.now());
+        let entry = Recorded::new(revision, fresh_id(), self.clock.wall(), self.clock.now(), command.clone());
         let mut changed = tracked.clone();
         changed.history.push(entry);
         changed

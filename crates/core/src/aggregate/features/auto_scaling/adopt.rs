@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use super::decide::POLL_EVERY;
 use crate::aggregate::decide::DecisionContext;
-use crate::aggregate::{AdoptedGroup, Decision, GroupObserved, NewEntry, Query};
+use crate::aggregate::{Decision, Query};
 use crate::domain::reason::Code;
+use crate::update::event::{AdoptedGroup, Event, GroupObserved};
 
 /// The maximum age of the read on which an adoption is based. It allows for slow reads of several groups.
 const READ_MAX_AGE: Duration = Duration::from_secs(10);
@@ -19,7 +20,7 @@ const UNREADABLE_MAX: Duration = Duration::from_secs(30);
 impl DecisionContext<'_> {
     /// The groups that the plan adopts, and the observations to record after the plan, from which on they are guarded.
     /// `Err`: the step to take while they are unknown.
-    pub(in crate::aggregate) fn adoption(&self) -> Result<(Vec<AdoptedGroup>, Vec<NewEntry>), Box<Decision>> {
+    pub(in crate::aggregate) fn adoption(&self) -> Result<(Vec<AdoptedGroup>, Vec<Event>), Box<Decision>> {
         let mut groups = match &self.signals.groups_to_adopt {
             None => Vec::new(),
             Some(Ok(groups)) => groups.clone(),

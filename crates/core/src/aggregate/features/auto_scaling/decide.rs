@@ -7,15 +7,13 @@ use super::fold::{GroupCall, GroupState};
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::decide::intent::EffectStatus;
-use crate::aggregate::{
-    Decision, EffectReport, Execution, GateName, GroupPoll, GroupResumed, GroupSuspended, NewEntry, Outcome, SideEffect,
-};
+use crate::aggregate::{Decision, EffectReport, Execution, GroupPoll, SideEffect};
 use crate::domain::auto_scaling::{Group, GroupAccess, ProcessNames};
 use crate::domain::ec2::in_its_words;
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
-use crate::update::event::PlannedMember;
+use crate::update::event::{Event, GateName, GroupResumed, GroupSuspended, Outcome, PlannedMember};
 use crate::update::limits::{EC2_CALL_TIMEOUT, START_RETRY_MAX, TAKE_OVER_QUIET};
 
 /// The polling interval. It bounds how long a lifted suspension goes unnoticed while a node is down.
@@ -142,7 +140,7 @@ impl DecisionContext<'_> {
 
     /// The event that records a call's outcome. The outcome is known once the call is refused, once the group reports
     /// the call's effect, or once the call can no longer take effect.
-    fn call_outcome(&self, name: &str, call: &GroupCall) -> Option<NewEntry> {
+    fn call_outcome(&self, name: &str, call: &GroupCall) -> Option<Event> {
         let event =
             |outcome, processes, reason: Option<&str>| Some(outcome_event(name, call, outcome, processes, reason));
         let (settled, was_accepted) = match self.effect_status(call.intent) {
@@ -189,7 +187,7 @@ fn outcome_event(
     outcome: Outcome,
     processes: Vec<String>,
     reason: Option<&str>,
-) -> NewEntry {
+) -> Event {
     let group = name.to_owned();
     let reason = reason.map(str::to_owned);
     if call.suspends {

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::aggregate::Update;
 use crate::aggregate::fold::{Folded, IntentRecord};
-use crate::aggregate::{AdoptedGroup, Extension, GateName, Outcome, Update};
 use crate::domain::auto_scaling::protects_members;
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason;
 use crate::domain::time::Moment;
-use crate::update::event::Event;
+use crate::update::event::{AdoptedGroup, Event, GateName, Outcome, UpdatePlanned};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct GroupsState {
@@ -65,20 +65,20 @@ impl GroupsState {
             _ => {}
         }
 
-        let Some(extension) = folded.extension else { return };
-        if let Extension::Planned(planned) = extension {
+        let Some(event) = folded.event else { return };
+        if let Event::UpdatePlanned(UpdatePlanned { details: Some(planned), .. }) = event {
             for adopted in &planned.adopted_groups {
                 self.adopt(adopted, folded.recorded.seen);
             }
         }
 
-        let Some(name) = extension.group() else { return };
-        if let Extension::GroupObserved(_) = extension {
+        let Some(name) = event.group() else { return };
+        if let Event::GroupObserved(_) = event {
             self.by_name.entry(name.to_owned()).or_default();
         }
         let Some(group) = self.by_name.get_mut(name) else { return };
-        group.evolve(extension, folded.intent_record());
-        if let Extension::GroupSuspensionLifted(e) = extension {
+        group.evolve(event, folded.intent_record());
+        if let Event::GroupSuspensionLifted(e) = event {
             self.lifted = Some((e.group.clone(), e.processes.clone()));
         }
     }
@@ -94,41 +94,41 @@ impl GroupsState {
 }
 
 impl GroupState {
-    fn evolve(&mut self, extension: &Extension, record: IntentRecord) {
+    fn evolve(&mut self, event: &Event, record: IntentRecord) {
         self.changed_at = record.seen;
 
         let call =
             |suspends, processes: &[String]| GroupCall { intent: record, suspends, processes: processes.to_vec() };
-        match extension {
-            Extension::GroupObserved(e) => {
+        match event {
+            Event::GroupObserved(e) => {
                 self.nodes = e.nodes.clone();
                 self.failures = None;
                 self.is_protected = protects_members(&e.suspended.iter().cloned().collect());
                 self.ours.retain(|process| e.suspended.contains(process));
             }
-            Extension::GroupSuspendRequested(e) => self.open = Some(call(true, &e.processes)),
-            Extension::GroupSuspended(e) => {
+            Event::GroupSuspendRequested(e) => self.open = Some(call(true, &e.processes)),
+            Event::GroupSuspended(e) => {
                 self.ours.extend(e.processes.iter().cloned());
                 self.is_protected = e.outcome == Outcome::Succeeded;
                 self.close(e.outcome, e.reason.as_deref());
             }
-            Extension::GroupSuspensionLifted(e) => {
+            Event::GroupSuspensionLifted(e) => {
                 self.ours.retain(|process| !e.processes.contains(process));
                 self.is_protected = false;
             }
-            Extension::GroupResumeRequested(e) => {
+            Event::GroupResumeRequested(e) => {
                 self.open = Some(call(false, &e.processes));
                 self.is_protected = false;
             }
-            Extension::GroupResumed(e) => {
+            Event::GroupResumed(e) => {
                 self.ours.retain(|process| !e.processes.contains(process));
                 self.close(e.outcome, e.reason.as_deref());
             }
-            Extension::GroupSuspensionRestored(e) => {
+            Event::GroupSuspensionRestored(e) => {
                 self.ours.extend(e.processes.iter().cloned());
                 self.restored_at = Some(e.called_at);
             }
-            Extension::GroupLeftSuspended(e) => {
+            Event::GroupLeftSuspended(e) => {
                 self.ours.clear();
                 self.open = None;
                 self.is_protected = false;

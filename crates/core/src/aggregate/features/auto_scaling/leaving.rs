@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use crate::aggregate::Decision;
 use crate::aggregate::decide::DecisionContext;
-use crate::aggregate::{Decision, GateName};
 use crate::domain::auto_scaling::Group;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
-use crate::update::event::PlannedMember;
+use crate::update::event::{GateName, PlannedMember};
 use crate::update::limits::PERSON_AFTER;
 use crate::update::plan::LEAVING_REMEDY;
 

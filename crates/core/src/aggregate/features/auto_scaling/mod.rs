@@ -20,7 +20,6 @@
 mod adopt;
 mod audit;
 mod decide;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod leaving;
 mod protect;

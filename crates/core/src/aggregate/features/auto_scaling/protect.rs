@@ -5,10 +5,7 @@ use std::time::Duration;
 
 use super::fold::GroupState;
 use crate::aggregate::decide::{DecisionContext, parked_at};
-use crate::aggregate::{
-    Decision, Disruption, Extension, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted,
-    GroupSuspensionRestored, NewEntry, Query, Refusal, Update,
-};
+use crate::aggregate::{Decision, Disruption, Query, Update};
 use crate::domain::auto_scaling::{
     Group, GroupAccess, REPLACING_PROCESSES, REQUIRED_PROCESSES, processes_command, protects_members,
 };
@@ -16,7 +13,10 @@ use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::HOLD_TAG;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
-use crate::update::event::{Event, ForeignChangeSeen, UpdateParked};
+use crate::update::event::{
+    Event, ForeignChangeSeen, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted,
+    GroupSuspensionRestored, Refusal, UpdateParked,
+};
 use crate::update::lifecycle::answer_pending_command;
 use crate::update::limits::PERSON_AFTER;
 use crate::update::observed::{InstanceSeen, Observed};
@@ -46,8 +46,9 @@ pub(in crate::aggregate) fn without_hold_tag(
 }
 
 /// The event that closes a stop intent which had no effect.
-fn aborted_stop(current: &InHand) -> NewEntry {
+fn aborted_stop(current: &InHand) -> Event {
     let aborted = ForeignChangeSeen {
+        refusal: Some(Refusal::new(reason::TURNED_BACK, "")),
         node: current.node.clone(),
         attempt: current.attempt,
         what: reason::STOP_NOT_DONE.into(),
@@ -55,7 +56,7 @@ fn aborted_stop(current: &InHand) -> NewEntry {
         expected: "a stopping instance".into(),
         observed: vec![],
     };
-    NewEntry::extended(aborted, Extension::Refused(Refusal::new(reason::TURNED_BACK, "")))
+    aborted.into()
 }
 
 impl DecisionContext<'_> {
@@ -238,7 +239,7 @@ impl DecisionContext<'_> {
     }
 
     /// The intent to suspend the processes that are still active, if this worker may suspend them.
-    fn suspension_request(&self, group: &Group) -> Option<NewEntry> {
+    fn suspension_request(&self, group: &Group) -> Option<Event> {
         let active = REPLACING_PROCESSES.into_iter().filter(|process| !group.suspended.contains(*process));
         let processes: Vec<String> = active.map(str::to_owned).collect();
         if !self.may_suspend() || processes.is_empty() {
@@ -266,7 +267,7 @@ impl DecisionContext<'_> {
     }
 
     /// The intent to suspend a group again, if it needs that and a call may be made now.
-    fn repeated_suspension_request(&self, name: &str) -> Option<NewEntry> {
+    fn repeated_suspension_request(&self, name: &str) -> Option<Event> {
         let state = self.update.groups.by_name.get(name)?;
         if state.open.is_some() || !self.may_call(state) {
             return None;
@@ -295,7 +296,7 @@ impl DecisionContext<'_> {
         state: &GroupState,
         group: &Group,
         restored: Option<&GroupSuspensionRestored>,
-    ) -> Option<Vec<NewEntry>> {
+    ) -> Option<Vec<Event>> {
         let is_expected = |process: &&str| REQUIRED_PROCESSES.contains(process) || state.ours.contains(*process);
         let lifted = REPLACING_PROCESSES.into_iter().filter(is_expected).filter(|p| !group.suspended.contains(*p));
         let processes: Vec<String> = lifted.map(str::to_owned).collect();
@@ -368,6 +369,12 @@ impl DecisionContext<'_> {
              set-instance-health --health-status Healthy --instance-id {first}`); stop whatever resumed the group, such as \
              Terraform (CloudTrail shows the ResumeProcesses call){then}"
         );
-        UpdateParked { code: reason::GROUP_SUSPENSION_LIFTED.into(), found, remedy }
+        UpdateParked {
+            code: reason::GROUP_SUSPENSION_LIFTED.into(),
+            found,
+            remedy,
+            gate: None,
+            unresponsive: Vec::new(),
+        }
     }
 }

@@ -5,13 +5,13 @@
 //! It runs in a background task that `decide` permits in advance. If the worker dies before the record, the processes
 //! that the stream does not list as the update's stay suspended.
 
-use crate::aggregate::{GroupSuspensionRestored, Outcome};
 use crate::domain::auto_scaling::{Group, ProcessNames, protects_members};
 use crate::domain::ec2::in_its_words;
 use crate::domain::ids::{InstanceId, UpdateId};
 use crate::domain::instance::{Instance, InstanceState, is_fence_of};
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
+use crate::update::event::{GroupSuspensionRestored, Outcome};
 use crate::update::limits::ACT_WINDOW;
 
 /// These prevent every termination. The update's other processes stay active until an intent can be recorded, so the

@@ -9,12 +9,12 @@
 use std::time::Duration;
 
 use super::fold::GroupState;
+use crate::aggregate::Decision;
 use crate::aggregate::decide::DecisionContext;
-use crate::aggregate::{Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
 use crate::domain::auto_scaling::{HealthProblem, processes_command};
 use crate::domain::ids::InstanceId;
 use crate::domain::reason::{Code, REPLICA_LEFT_OUT};
-use crate::update::event::{Event, Role};
+use crate::update::event::{Event, GateName, GroupLeftSuspended, GroupResumeRequested, Role};
 use crate::update::limits::{PERSON_AFTER, TAKE_OVER_QUIET};
 
 /// The update parks if a group cannot be resumed for this long. EC2's status checks and a load balancer's default

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gated;
-use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, ElectionPurpose, NewEntry, resign_by_hand};
+use crate::aggregate::{Canary, Decision, resign_by_hand};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
-use crate::update::event::{ApprovalAwaited, Gate};
+use crate::update::event::{ApprovalAwaited, CanaryReplaced, CanarySelected, ElectionPurpose, Event, Gate};
 use crate::update::lifecycle::Proposal;
 use crate::update::limits::PERSON_AFTER;
 use crate::update::state::round_ms;
@@ -146,7 +146,7 @@ impl DecisionContext<'_> {
     }
 
     /// Records the probe's unrecorded measurement, if there is one, and then `entries` in the same append.
-    pub(super) fn record_after_writes(&self, entries: impl IntoIterator<Item = NewEntry>) -> Decision {
+    pub(super) fn record_after_writes(&self, entries: impl IntoIterator<Item = Event>) -> Decision {
         let mut all = Vec::from_iter(self.unrecorded_writes());
         all.extend(entries);
         Decision::Record(all)

@@ -10,14 +10,12 @@ use super::decide::Next;
 use super::fold::Election;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
-use crate::aggregate::{
-    Canary, Decision, EffectReport, ElectionEnded, ElectionPurpose, ElectionRequested, Execution, GateName, Outcome,
-    SideEffect,
-};
+use crate::aggregate::{Canary, Decision, EffectReport, Execution, SideEffect};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
+use crate::update::event::{ElectionEnded, ElectionPurpose, ElectionRequested, GateName, Outcome};
 use crate::update::limits::{CANARY_RESIGNATIONS_MAX, LASTING, RESIGNATION_TIMEOUT};
 use crate::update::state::round_ms;
 
@@ -53,6 +51,7 @@ impl DecisionContext<'_> {
             purpose,
             attempt,
             followers: self.followers(&leader.node),
+            workloads: None,
         };
         Some(Next::Electing(self.record_after_writes([requested.into()])))
     }
@@ -124,6 +123,7 @@ impl DecisionContext<'_> {
             outcome,
             seconds: None,
             reason: Some(reason.to_owned()),
+            workloads: None,
         };
 
         if let EffectStatus::Expired = status {
@@ -142,7 +142,13 @@ impl DecisionContext<'_> {
                     EffectStatus::OtherProcess => None,
                     _ => Some(round_ms(won_at.since(intent.seen).as_secs_f64())),
                 };
-                Some(ElectionEnded { node: winner.clone(), outcome: Outcome::Succeeded, seconds, reason: None })
+                Some(ElectionEnded {
+                    node: winner.clone(),
+                    outcome: Outcome::Succeeded,
+                    seconds,
+                    reason: None,
+                    workloads: None,
+                })
             }
             None if self.leader().is_some() && age > RESIGNATION_TIMEOUT => {
                 Some(not_held(Outcome::Failed, "it did not resign"))

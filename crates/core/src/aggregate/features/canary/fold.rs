@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
+use crate::aggregate::Update;
 use crate::aggregate::fold::{Folded, IntentRecord};
-use crate::aggregate::{
-    CanaryFailed, CanaryReplaced, CanarySelected, CanaryStarted, ElectionPurpose, ElectionRequested, Extension,
-    GateName, LeaderMeasured, Outcome, Update,
-};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::Moment;
-use crate::update::event::{Event, NodeResult, PlannedMember, Role, UpdatePlanned};
+use crate::update::event::{
+    CanaryFailed, CanaryReplaced, CanarySelected, CanaryStarted, ElectionPurpose, ElectionRequested, Event, GateName,
+    LeaderMeasured, NodeResult, Outcome, PlannedMember, Role, UpdatePlanned,
+};
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 use crate::update::state::State;
 
@@ -93,30 +93,28 @@ impl CanaryState {
     fn evolve_canary(&mut self, folded: Folded<'_>) {
         let at = folded.recorded.at;
         let seen = folded.recorded.seen;
-        if let Some(Extension::CanarySelected(selected)) = folded.extension {
+        if let Some(Event::CanarySelected(selected)) = folded.event {
             self.resignations = None;
             self.latest = Some(Canary::new(selected.clone(), at, seen));
         }
 
         let Some(canary) = &mut self.latest else { return };
-        match (folded.event, folded.extension) {
-            (Some(Event::WritesProbed(probed)), _) if canary.started.is_some() => {
+        match folded.event {
+            Some(Event::WritesProbed(probed)) if canary.started.is_some() => {
                 if let Some(violation) = probed.too_much() {
                     canary.violation = Some(violation);
                 }
             }
-            (_, Some(Extension::LeaderMeasured(measured))) if measured.provisional => {
-                canary.latest = Some(measured.clone())
-            }
-            (_, Some(Extension::LeaderMeasured(measured))) => {
+            Some(Event::LeaderMeasured(measured)) if measured.provisional => canary.latest = Some(measured.clone()),
+            Some(Event::LeaderMeasured(measured)) => {
                 canary.start_measurement(at, seen);
                 canary.add(measured);
             }
-            (Some(Event::UpdatePaused(_)), _) if canary.is_undecided() && canary.started.is_some() => {
+            Some(Event::UpdatePaused(_)) if canary.is_undecided() && canary.started.is_some() => {
                 canary.interrupted = canary.started.take();
                 canary.is_elected = true;
             }
-            (_, Some(Extension::CanaryStarted(started))) => {
+            Some(Event::CanaryStarted(started)) => {
                 let interrupted = canary.interrupted.take();
                 if interrupted.as_ref() != Some(started) {
                     canary.start_over();
@@ -125,30 +123,30 @@ impl CanaryState {
                 canary.started = Some(started.clone());
                 self.resignations = None;
             }
-            (_, Some(Extension::ElectionRequested(e))) if e.purpose != ElectionPurpose::Recovery => {
+            Some(Event::ElectionRequested(e)) if e.purpose != ElectionPurpose::Recovery => {
                 if e.purpose == ElectionPurpose::Baseline {
                     canary.baseline = None;
                 }
                 canary.start_over();
             }
-            (_, Some(Extension::ElectionEnded(ended))) => canary.is_elected = ended.node == canary.selected.node,
-            (_, Some(Extension::CanaryPassed(_))) => {
+            Some(Event::ElectionEnded(ended)) => canary.is_elected = ended.node == canary.selected.node,
+            Some(Event::CanaryPassed(_)) => {
                 canary.has_passed = true;
                 self.passed.insert(canary.selected.instance_type.clone());
             }
-            (_, Some(Extension::CanaryFailed(failed))) => {
+            Some(Event::CanaryFailed(failed)) => {
                 canary.failed = Some(failed.clone());
                 canary.failed_at = at;
             }
-            (_, Some(Extension::CanaryReplaced(replaced))) => canary.replaced = Some(replaced.clone()),
+            Some(Event::CanaryReplaced(replaced)) => canary.replaced = Some(replaced.clone()),
             _ => {}
         }
     }
 
     fn evolve_election(&mut self, folded: Folded<'_>) {
         let intent = folded.intent_record();
-        match folded.extension {
-            Some(Extension::ElectionPriorityRequested(e)) => {
+        match folded.event {
+            Some(Event::ElectionPriorityRequested(e)) => {
                 let mut change = PriorityChange {
                     node: e.node.clone(),
                     original: e.original,
@@ -170,12 +168,12 @@ impl CanaryState {
                 }
                 self.priority = Some(change);
             }
-            Some(Extension::ElectionPriorityRestored(_)) => self.priority = None,
-            Some(Extension::ElectionRequested(requested)) => {
+            Some(Event::ElectionPriorityRestored(_)) => self.priority = None,
+            Some(Event::ElectionRequested(requested)) => {
                 self.election = Some(Election { intent, requested: requested.clone() });
                 self.last_election = Some(intent);
             }
-            Some(Extension::ElectionEnded(ended)) => {
+            Some(Event::ElectionEnded(ended)) => {
                 if let Some(Election { requested, .. }) = self.election.take()
                     && ended.outcome != Outcome::NotStarted
                 {

@@ -10,7 +10,6 @@
 mod audit;
 mod decide;
 mod election;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod priority;
 mod verdict;

@@ -5,11 +5,12 @@ use std::time::Duration;
 use super::fold::PriorityChange;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
-use crate::aggregate::{Decision, ElectionPriorityRequested, ElectionPriorityRestored, Execution, SideEffect};
+use crate::aggregate::{Decision, Execution, SideEffect};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
+use crate::update::event::{ElectionPriorityRequested, ElectionPriorityRestored};
 use crate::update::limits::{PERSON_AFTER, PRIORITY_TIMEOUT, PRIORITY_TRIES_MAX};
 
 /// The backoff between restorations once the update is parked for them.

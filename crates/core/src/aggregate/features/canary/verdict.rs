@@ -11,16 +11,16 @@ use super::election::SETTLES_WITHIN;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::features::hooks::HEALTH_FAILURES_MAX;
 use crate::aggregate::fold::duration;
-use crate::aggregate::{
-    Canary, CanaryFailed, CanaryFault, CanaryPassed, CanarySelected, CanaryStarted, Decision, GateName, Hook,
-    LeaderMeasured, NewEntry, Query,
-};
+use crate::aggregate::{Canary, Decision, Query};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::{Moment, lasting};
 use crate::domain::writes::milliseconds;
-use crate::update::event::WritesProbed;
+use crate::update::event::{
+    CanaryFailed, CanaryFault, CanaryPassed, CanarySelected, CanaryStarted, Event, GateName, Hook, LeaderMeasured,
+    WritesProbed,
+};
 use crate::update::limits::SILENT_FOR;
 use crate::update::state::round_ms;
 
@@ -168,7 +168,7 @@ impl DecisionContext<'_> {
         self.record_leader_measured(period, median)
     }
 
-    fn fail_canary(&self, canary: &Canary, failure: &Failure<'_>, evidence: Option<NewEntry>) -> Decision {
+    fn fail_canary(&self, canary: &Canary, failure: &Failure<'_>, evidence: Option<Event>) -> Decision {
         let CanarySelected { node, instance_type, .. } = &canary.selected;
         let found = failure.describe();
         let mut remedy = format!(
@@ -341,6 +341,6 @@ impl DecisionContext<'_> {
             let detail = format!("while_out `{name}` is polled before the canary passes");
             return self.wait(Some(node), Code::HOOK_RUNS, detail);
         }
-        self.record_after_writes([CanaryPassed { node: node.clone() }.into()])
+        self.record_after_writes([CanaryPassed { node: node.clone(), workloads: None }.into()])
     }
 }

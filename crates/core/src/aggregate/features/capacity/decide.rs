@@ -10,9 +10,7 @@ use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::fold::duration;
-use crate::aggregate::{
-    CapacityReserved, Decision, EffectReport, Execution, GateName, NewEntry, Outcome, Query, SideEffect,
-};
+use crate::aggregate::{Decision, EffectReport, Execution, Query, SideEffect};
 use crate::domain::capacity::{Reservation, ReservationState, WantedPlace, tag_of};
 use crate::domain::ec2::in_its_words;
 use crate::domain::ids::{InstanceType, NodeName};
@@ -20,7 +18,8 @@ use crate::domain::reason::Code;
 use crate::domain::time::lasting;
 use crate::update::action::{Again, CallOutcome};
 use crate::update::event::{
-    CapacityReleaseRequested, CapacityReleased, CapacityRequested, Evidence, InstanceStopRequested,
+    CapacityReleaseRequested, CapacityReleased, CapacityRequested, CapacityReserved, Event, Evidence, GateName,
+    InstanceStopRequested, Outcome,
 };
 use crate::update::lifecycle::start_types;
 use crate::update::limits::{
@@ -154,9 +153,9 @@ impl DecisionContext<'_> {
     }
 
     /// The outcome of the first open request that has one.
-    pub(in crate::aggregate) fn reservation_outcome(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn reservation_outcome(&self) -> Option<Event> {
         let mut open = self.update.capacity.requests.iter().filter(|request| request.result.is_none());
-        open.find_map(|request| self.outcome_of_reservation(request)).map(NewEntry::from)
+        open.find_map(|request| self.outcome_of_reservation(request)).map(Event::from)
     }
 
     /// The outcome of a request. It is known once EC2 has refused the request, has listed the reservation as active or

@@ -1,10 +1,9 @@
 //! The capacity reservations that were requested and not yet released. Only one node has reservations at a time.
 
 use crate::aggregate::fold::{Folded, IntentRecord, ends_a_node_update};
-use crate::aggregate::{CapacityReserved, Extension};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
-use crate::update::event::{CapacityRequested, Event};
+use crate::update::event::{CapacityRequested, CapacityReserved, Event};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct CapacityState {
@@ -27,8 +26,8 @@ pub(in crate::aggregate) struct ReservationRequest {
 
 impl CapacityState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
-        match (folded.event, folded.extension) {
-            (Some(Event::CapacityRequested(e)), _) => {
+        match folded.event {
+            Some(Event::CapacityRequested(e)) => {
                 self.node = Some(e.node.clone());
                 self.node_finished = false;
                 self.requests.push(ReservationRequest {
@@ -37,14 +36,14 @@ impl CapacityState {
                     result: None,
                 });
             }
-            (_, Some(Extension::CapacityReserved(e))) => {
+            Some(Event::CapacityReserved(e)) => {
                 if let Some(request) = self.requests.iter_mut().rfind(|r| r.announced.revision == e.request) {
                     request.result = Some((folded.recorded.seen, e.clone()));
                 }
             }
-            (Some(Event::CapacityReleaseRequested(e)), _) => self.release = Some((folded.intent_record(), e.attempt)),
-            (Some(Event::CapacityReleased(_)), _) => *self = Self::default(),
-            (Some(event), _) if ends_a_node_update(event) => self.node_finished = true,
+            Some(Event::CapacityReleaseRequested(e)) => self.release = Some((folded.intent_record(), e.attempt)),
+            Some(Event::CapacityReleased(_)) => *self = Self::default(),
+            Some(event) if ends_a_node_update(event) => self.node_finished = true,
             _ => {}
         }
     }

@@ -6,7 +6,6 @@
 //!   the check in `update/plan/reservations.rs`, and `capacity.rs` in `ec2`.
 
 mod decide;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod watch;
 

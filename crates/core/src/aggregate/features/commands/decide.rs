@@ -8,11 +8,12 @@ use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::fold::{TaskRun, duration};
-use crate::aggregate::{CommandReport, CommandTerms, Decision, DeclaredRestart, EffectReport, RestartKind};
+use crate::aggregate::{CommandReport, Decision, EffectReport};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
+use crate::update::event::{CommandTerms, DeclaredRestart, RestartKind};
 use crate::update::observed::InstanceSeen;
 
 /// How long a command may keep the instance stopped. This applies to a command that restarts the machine, which it may

@@ -6,5 +6,4 @@
 //!   `src/runner/`.
 
 mod decide;
-pub(in crate::aggregate) mod events;
 mod restart;

@@ -6,21 +6,21 @@
 
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::fold::{PendingRestart, duration, ends_a_node_update};
-use crate::aggregate::{
-    Decision, DeclaredRestart, GateName, NewEntry, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind,
-    RestartNotSeen, RestartSeen,
-};
+use crate::aggregate::{Decision, Operation};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::{Moment, lasting};
-use crate::update::event::{Event, TagRequested};
+use crate::update::event::{
+    DeclaredRestart, Event, GateName, OnRestartTimeout, Outcome, RestartAwaited, RestartKind, RestartNotSeen,
+    RestartSeen, TagRequested,
+};
 use crate::update::state::{InHand, Step, round_ms};
 
 /// How far the wait for a declared restart has come.
 enum RestartStatus {
     /// This event shows the restart, or the process that it must replace.
-    Progressed(Box<NewEntry>),
+    Progressed(Box<Event>),
     Awaited,
     /// The time limit has passed, and the update continues without the restart.
     GivenUp,
@@ -156,11 +156,11 @@ impl DecisionContext<'_> {
     }
 
     /// The event that shows the restart, or the process that it must replace.
-    fn restart_progress(&self, current: &InHand, pending: &PendingRestart, since: Moment) -> Option<NewEntry> {
+    fn restart_progress(&self, current: &InHand, pending: &PendingRestart, since: Moment) -> Option<Event> {
         let node = &current.node;
         let needs_later_restart = self.needs_later_restart(current, &pending.declared);
         if needs_later_restart && pending.serving.is_none() {
-            return self.serving_since(node, since).map(NewEntry::from);
+            return self.serving_since(node, since).map(Event::from);
         }
 
         let process = self.own_entry(node)?.process;

@@ -11,14 +11,11 @@ use crate::aggregate::decide::gates::{Gates, PREPARED_FOR};
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::fold::duration;
 use crate::aggregate::signals::with_last_line;
-use crate::aggregate::{
-    CommandJob, Decision, EffectReport, Execution, GateName, Hook, HookEnded, HookNames, HookSkipped, HookStarted,
-    NewEntry, Outcome, SideEffect,
-};
+use crate::aggregate::{CommandJob, Decision, EffectReport, Execution, SideEffect};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
-use crate::update::event::Event;
+use crate::update::event::{Event, GateName, Hook, HookEnded, HookNames, HookSkipped, HookStarted, Outcome};
 use crate::update::limits::PERSON_AFTER;
 
 /// The number of attempts of `after_node` that use the short backoff. The update parks if they all fail.
@@ -109,7 +106,7 @@ impl DecisionContext<'_> {
     }
 
     /// The outcome of the open attempt, once it has one.
-    pub(in crate::aggregate) fn hook_outcome(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn hook_outcome(&self) -> Option<Event> {
         let (announced, started) = self.update.hooks.open_attempt()?;
         let ended = |outcome, reason: Option<&str>| HookEnded {
             node: started.node.clone(),
@@ -249,7 +246,7 @@ impl DecisionContext<'_> {
     }
 
     /// The hooks that an operator has overridden for the node that is being selected.
-    pub(in crate::aggregate) fn skipped_hooks(&self) -> Vec<NewEntry> {
+    pub(in crate::aggregate) fn skipped_hooks(&self) -> Vec<Event> {
         let Some(node) = self.selected_node().or(self.resumed_node()) else { return Vec::new() };
         let skip = |hook, reason: &str| HookSkipped { node: node.clone(), hook, reason: reason.into() };
 
@@ -266,7 +263,7 @@ impl DecisionContext<'_> {
         if self.cycle_before(node).is_some_and(|cycle| cycle.before.succeeded_at().is_some()) {
             skipped.retain(|skipped| skipped.hook != Hook::BeforeNode);
         }
-        skipped.into_iter().map(NewEntry::from).collect()
+        skipped.into_iter().map(Event::from).collect()
     }
 
     /// Whether the cycle is over: its node's update has ended or is waiting, or the node will not be selected after all.

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::aggregate::fold::{Folded, IntentRecord, advances_the_node};
-use crate::aggregate::{Extension, Hook, HookEnded, HookNames, HookStarted, Outcome};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
-use crate::update::event::Event;
+use crate::update::event::{Event, Hook, HookEnded, HookNames, HookStarted, Outcome, UpdatePlanned};
 use crate::update::state::State;
 
 #[derive(Clone, Debug, Default)]
@@ -62,16 +61,18 @@ impl HookCycle {
 impl HookState {
     /// Folds one event. `state` must already include it.
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
-        match (folded.event, folded.extension) {
-            (_, Some(Extension::Planned(planned))) => self.required = planned.hooks.clone(),
-            (Some(Event::NodeSelected(e)), _) => self.open(&e.node).selected = true,
+        match folded.event {
+            Some(Event::UpdatePlanned(UpdatePlanned { details: Some(planned), .. })) => {
+                self.required = planned.hooks.clone()
+            }
+            Some(Event::NodeSelected(e)) => self.open(&e.node).selected = true,
             // The node continues after a wait in which its cycle was closed.
-            (Some(event), _) if advances_the_node(event) && !self.cycle.as_ref().is_some_and(|c| c.selected) => {
+            Some(event) if advances_the_node(event) && !self.cycle.as_ref().is_some_and(|c| c.selected) => {
                 if let Some(current) = &state.in_hand {
                     self.open(&current.node).selected = true;
                 }
             }
-            (_, Some(Extension::HookStarted(e))) => {
+            Some(Event::HookStarted(e)) => {
                 if e.hook == Hook::BeforeNode {
                     self.open(&e.node);
                     self.drained.insert(e.node.clone());
@@ -81,10 +82,10 @@ impl HookState {
                 attempts.has_run_since_cancel = state.cancelled.is_some();
                 attempts.open = Some((folded.intent_record(), e.clone()));
             }
-            (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
+            Some(Event::HookEnded(e)) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
                 self.cycle = None;
             }
-            (_, Some(Extension::HookEnded(e))) => {
+            Some(Event::HookEnded(e)) => {
                 let Some(attempts) = self.cycle.as_mut().map(|cycle| cycle.attempts(e.hook)) else { return };
                 if e.outcome == Outcome::Failed {
                     attempts.failures = attempts.failures.saturating_add(1);
@@ -92,8 +93,8 @@ impl HookState {
                 attempts.open = None;
                 attempts.last = Some((folded.recorded.seen, e.clone()));
             }
-            (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.cycle = None,
-            (_, Some(Extension::HealthChanged(e))) => self.healthy = Some(e.healthy),
+            Some(Event::HookSkipped(e)) if e.hook == Hook::AfterNode => self.cycle = None,
+            Some(Event::HealthChanged(e)) => self.healthy = Some(e.healthy),
             _ => {}
         }
     }

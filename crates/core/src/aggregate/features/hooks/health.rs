@@ -8,9 +8,10 @@ use std::time::Duration;
 use super::watch::HEALTH_FAILURES_MAX;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
-use crate::aggregate::{CommandJob, Decision, GateName, HealthChanged, Hook, NewEntry};
+use crate::aggregate::{CommandJob, Decision};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
+use crate::update::event::{Event, GateName, HealthChanged, Hook};
 
 /// A failing check parks the update only after this long, because a monitoring alarm can take minutes to clear.
 const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
@@ -42,7 +43,7 @@ impl DecisionContext<'_> {
         Some(canary)
     }
 
-    pub(in crate::aggregate) fn health_change(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn health_change(&self) -> Option<Event> {
         let answer = self.signals.health.fresh(self.now)?;
         let healthy = answer.reason.is_none();
         if self.update.hooks.healthy == Some(healthy) {

@@ -7,7 +7,6 @@
 //!   `src/runner/hooks.rs`.
 
 mod decide;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod health;
 mod watch;

@@ -6,11 +6,11 @@ use jiff::Timestamp;
 
 use super::fold::Outage;
 use super::watch::Observations;
-use crate::aggregate::{Decision, Inputs, MemberDown, MemberUp, NewEntry, QuorumLost, QuorumRestored, Update};
+use crate::aggregate::{Decision, Inputs, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
-use crate::update::event::Event;
+use crate::update::event::{Event, MemberDown, MemberUp, QuorumLost, QuorumRestored};
 
 /// A member is flapping if it goes down after this many outages have ended within [`FLAPS_WITHIN`].
 const FLAPS: usize = 2;
@@ -41,7 +41,7 @@ impl Update {
         let is_due = match &decision {
             // A failing append takes seconds, and would delay the start of a stopped node.
             Decision::Wait(_) => inputs.observed.store.away_since.is_none() && inputs.heartbeats_fail_since.is_none(),
-            Decision::Record(entries) => entries.iter().filter_map(NewEntry::event).any(Event::ends_the_update),
+            Decision::Record(entries) => entries.iter().any(Event::ends_the_update),
             _ => false,
         };
         if !is_due || self.state.plan.is_none() || self.state.end.is_some() {
@@ -52,7 +52,7 @@ impl Update {
         let is_stable = |up_since| is_ending || now.since(up_since) >= STABLE_AFTER;
         let wall = |moment: Moment| in_milliseconds(inputs.observed.wall - now.since(moment));
 
-        let mut unrecorded: Vec<NewEntry> = Vec::new();
+        let mut unrecorded: Vec<Event> = Vec::new();
         for (node, observed) in inputs.signals.outages.subjects() {
             if let Some(until) = self.outage_end(node, observed, is_stable) {
                 unrecorded.push(match node {
@@ -90,7 +90,7 @@ impl Update {
         node: Option<&NodeName>,
         observed: &Observations,
         wall: impl Fn(Moment) -> Timestamp,
-    ) -> Option<NewEntry> {
+    ) -> Option<Event> {
         let period = observed.periods.front().filter(|period| period.is_confirmed)?;
         let (since, flapping) = match self.open_outage(node) {
             Some(open) if rank(period.instance_state) > rank(open.instance_state) => (open.since, open.is_flapping),

@@ -2,11 +2,12 @@
 
 use jiff::Timestamp;
 
+use crate::aggregate::Update;
 use crate::aggregate::fold::Folded;
-use crate::aggregate::{Extension, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason;
+use crate::update::event::Event;
 use crate::update::state::{End, State};
 
 /// The most outages that are kept. A flapping member has about 250 in a day.
@@ -63,13 +64,13 @@ impl Outages {
             return;
         }
 
-        match folded.extension {
-            Some(Extension::MemberDown(e)) if state.member(&e.node).is_some() => {
+        match folded.event {
+            Some(Event::MemberDown(e)) if state.member(&e.node).is_some() => {
                 self.start(Some(&e.node), e.since, e.instance_state, e.flapping);
             }
-            Some(Extension::QuorumLost(e)) => self.start(None, e.since, None, e.flapping),
-            Some(Extension::MemberUp(e)) => self.end(Some(&e.node), e.until),
-            Some(Extension::QuorumRestored(e)) => self.end(None, e.until),
+            Some(Event::QuorumLost(e)) => self.start(None, e.since, None, e.flapping),
+            Some(Event::MemberUp(e)) => self.end(Some(&e.node), e.until),
+            Some(Event::QuorumRestored(e)) => self.end(None, e.until),
             _ => {}
         }
     }

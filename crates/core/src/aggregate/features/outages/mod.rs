@@ -4,7 +4,6 @@
 //! for a starting voter (`decide/down_members.rs`) reads these events.
 
 mod decide;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod watch;
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::fold::Outage;
-use crate::aggregate::{Extension, NewEntry, Update};
+use crate::aggregate::Update;
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
@@ -148,8 +148,8 @@ impl OutageWatch {
     }
 
     /// Keeps the plan among these entries, which are about to be appended, and forgets the members that it lacks.
-    pub fn note_sent(&mut self, entries: &[NewEntry]) {
-        for event in entries.iter().filter_map(NewEntry::event) {
+    pub fn note_sent(&mut self, entries: &[Event]) {
+        for event in entries.iter() {
             if let Event::UpdatePlanned(plan) = event {
                 let is_planned = |node: &NodeName| plan.members.iter().any(|member| member.node == *node);
                 self.by_subject.retain(|node, _| node.as_ref().is_none_or(is_planned));
@@ -236,10 +236,10 @@ impl OutageWatch {
     }
 
     /// Forgets the outage whose end this event records.
-    pub fn note_recorded(&mut self, extension: &Extension, update: &Update) {
-        let node = match extension {
-            Extension::MemberUp(e) => Some(&e.node),
-            Extension::QuorumRestored(_) => None,
+    pub fn note_recorded(&mut self, event: &Event, update: &Update) {
+        let node = match event {
+            Event::MemberUp(e) => Some(&e.node),
+            Event::QuorumRestored(_) => None,
             _ => return,
         };
         let Some(Observations { periods, .. }) = self.by_subject.get_mut(&node.cloned()) else { return };

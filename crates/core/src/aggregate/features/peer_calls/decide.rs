@@ -5,9 +5,10 @@ use std::time::Duration;
 use super::fold::RestartedNode;
 use super::watch::{AcceptedCalls, WATCHED_FOR};
 use crate::aggregate::decide::DecisionContext;
-use crate::aggregate::{Decision, GateName, NewEntry, Operation, PeerCallsAccepted, PeerCallsDenied, PeerCallsPoll};
+use crate::aggregate::{Decision, Operation, PeerCallsPoll};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
+use crate::update::event::{Event, GateName, PeerCallsAccepted, PeerCallsDenied};
 
 /// A healthy node gets a peer's call within seconds, so only a longer wait is recorded.
 const RECORDED_AFTER: Duration = Duration::from_secs(10);
@@ -57,7 +58,7 @@ impl DecisionContext<'_> {
     }
 
     /// A denial that is not recorded yet, or the end of one.
-    pub(in crate::aggregate) fn peer_calls_change(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn peer_calls_change(&self) -> Option<Event> {
         let mut denying = self.update.peer_calls.denials.keys();
         if let Some(node) = denying.find(|node| self.accepted_calls(node) == Some(AcceptedCalls::AtLeastOne)) {
             return Some(PeerCallsAccepted { node: node.clone() }.into());

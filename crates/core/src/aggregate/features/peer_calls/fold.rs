@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use crate::aggregate::Update;
 use crate::aggregate::fold::Folded;
-use crate::aggregate::{Extension, GateName, Update};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::time::Moment;
-use crate::update::event::{Event, Role};
+use crate::update::event::{Event, GateName, Role};
 use crate::update::state::State;
 
 #[derive(Clone, Debug, Default)]
@@ -33,19 +33,19 @@ pub(super) struct Denial {
 impl PeerCallsState {
     /// Folds one event. `state` must already include it. `retried` is the gate that the event overrides.
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State, retried: Option<GateName>) {
-        match (folded.event, folded.extension) {
-            (Some(Event::NodeSelected(_)), _) => self.restarted = None,
-            (Some(Event::NodeRejoined(e)), _) if is_restart(state, e.instance_id_of_process) => {
+        match folded.event {
+            Some(Event::NodeSelected(_)) => self.restarted = None,
+            Some(Event::NodeRejoined(e)) if is_restart(state, e.instance_id_of_process) => {
                 self.restarted = Some(RestartedNode { node: e.node.clone(), caught_up: None });
             }
-            (Some(Event::CaughtUp(e)), _) if is_restart(state, e.instance_id_of_process) => {
+            Some(Event::CaughtUp(e)) if is_restart(state, e.instance_id_of_process) => {
                 self.restarted = Some(RestartedNode { node: e.node.clone(), caught_up: Some(folded.recorded.seen) });
             }
-            (_, Some(Extension::PeerCallsDenied(e))) if state.member(&e.node).is_some() => {
+            Some(Event::PeerCallsDenied(e)) if state.member(&e.node).is_some() => {
                 self.restarted = None;
                 self.denials.insert(e.node.clone(), Denial { peer: e.peer.clone(), is_overridden: false });
             }
-            (_, Some(Extension::PeerCallsAccepted(e))) => {
+            Some(Event::PeerCallsAccepted(e)) => {
                 self.denials.remove(&e.node);
             }
             _ if retried == Some(GateName::PeerCalls) => {

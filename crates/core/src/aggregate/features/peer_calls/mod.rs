@@ -10,7 +10,6 @@
 //! - Elsewhere: `peer_calls.rs` in `worker`.
 
 mod decide;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod watch;
 

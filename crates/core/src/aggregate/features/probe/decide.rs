@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::fold::duration;
-use crate::aggregate::{Decision, Extension, GateName, NewEntry, ProbeRate, ProbeStatus};
+use crate::aggregate::{Decision, ProbeRate, ProbeStatus};
 use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
-use crate::update::event::WritesProbed;
+use crate::update::event::{Event, GateName, WritesProbed};
 use crate::update::limits::PERSON_AFTER;
 
 /// The probe counts as failing if its first write is not acknowledged within this time.
@@ -44,13 +44,13 @@ impl DecisionContext<'_> {
         Some(if self.state.parked.is_some() { ProbeRate::Reduced } else { ProbeRate::Normal })
     }
 
-    pub(in crate::aggregate) fn unrecorded_writes(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn unrecorded_writes(&self) -> Option<Event> {
         let probed = self.signals.probe.unrecorded.clone()?;
         Some(self.with_probe_interval(probed))
     }
 
     /// The measurement of a canary's election. It is reported, but the write gap limit does not apply to it.
-    pub(in crate::aggregate) fn writes_during_election(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn writes_during_election(&self) -> Option<Event> {
         let mut probed = self.signals.probe.unrecorded.clone()?;
         if probed.writes.harm().is_none() {
             probed.limit_seconds = None;
@@ -58,8 +58,8 @@ impl DecisionContext<'_> {
         Some(self.with_probe_interval(probed))
     }
 
-    fn with_probe_interval(&self, probed: WritesProbed) -> NewEntry {
-        NewEntry::Released(Box::new(probed.into()), self.signals.probe.interval.map(Extension::Probed))
+    fn with_probe_interval(&self, probed: WritesProbed) -> Event {
+        WritesProbed { interval: self.signals.probe.interval, ..probed }.into()
     }
 
     /// Whether the unrecorded measurement is worse than all recorded ones.
@@ -69,7 +69,7 @@ impl DecisionContext<'_> {
     }
 
     /// A violation is recorded as soon as the store accepts it, so that a crash cannot lose it.
-    pub(in crate::aggregate) fn write_gap_violation(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn write_gap_violation(&self) -> Option<Event> {
         let probed = self.signals.probe.unrecorded.as_ref()?;
         if self.update.canary.election.is_some() || probed.too_much().is_none() {
             return None;
@@ -84,7 +84,7 @@ impl DecisionContext<'_> {
 
     /// The measurement to record together with the proposal. One is due when a node's update ends, and when the whole
     /// update ends.
-    pub(in crate::aggregate) fn probe_measurement(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn probe_measurement(&self) -> Option<Event> {
         let probed = self.signals.probe.unrecorded.as_ref()?;
         let ends = self.ends_the_update() && (self.state.in_hand.is_some() || self.is_worse(probed));
         // Record an overridden violation before the selection, so that it does not also block the following node.

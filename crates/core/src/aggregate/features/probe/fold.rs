@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 
+use crate::aggregate::ProbeResult;
 use crate::aggregate::fold::{Folded, ends_a_node_update};
-use crate::aggregate::{Extension, ProbeResult};
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::state::round_ms;
@@ -26,7 +26,7 @@ impl ProbeState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         let at = folded.recorded.at;
         // A violation that has failed the canary does not also block its retry.
-        if let Some(Extension::CanaryFailed(_)) = folded.extension {
+        if let Some(Event::CanaryFailed(_)) = folded.event {
             self.violation = None;
         }
 
@@ -42,7 +42,7 @@ impl ProbeState {
                     self.violation = Some(violation);
                 }
 
-                let until = if let Some(Extension::Probed(interval)) = folded.extension {
+                let until = if let Some(interval) = probed.interval {
                     self.unmeasured_until(interval.measured_from);
                     interval.measured_until
                 } else {

@@ -5,7 +5,6 @@
 //!   `driver/probing.rs` in `worker`.
 
 mod decide;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod watch;
 

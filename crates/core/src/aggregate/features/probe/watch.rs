@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::aggregate::ProbeInterval;
 use crate::domain::time::Moment;
-use crate::update::event::WritesProbed;
+use crate::update::event::{ProbeInterval, WritesProbed};
 
 /// The measurements of the write probes.
 #[derive(Debug, Default)]

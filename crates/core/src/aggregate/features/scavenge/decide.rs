@@ -13,14 +13,16 @@ use std::time::Duration;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::fold::duration;
-use crate::aggregate::{Decision, Operation, Outcome, Query, ScavengePoll, ScavengeRequested, ScavengeStep};
+use crate::aggregate::{Decision, Operation, Query, ScavengePoll};
 use crate::domain::catch_up::Behind;
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, Code};
 use crate::domain::scavenge::reclaimed;
 use crate::domain::time::{Moment, lasting};
-use crate::update::event::{Event, NodeResult, UpdateCompleted, UpdateFailed};
+use crate::update::event::{
+    Event, NodeResult, Outcome, ScavengeRequested, ScavengeStep, UpdateCompleted, UpdateFailed,
+};
 use crate::update::lifecycle::is_put_off;
 use crate::update::limits::{DELAY_CALLS_AFTER, LASTING, SILENT_FOR};
 use crate::update::operation::SCAVENGE_TIMEOUT;
@@ -199,8 +201,18 @@ impl DecisionContext<'_> {
         let Event::UpdateCompleted(completed) = event else { return None };
         let id = self.observed.update;
         let fail = |code: &str, remedy| {
-            let UpdateCompleted { seconds, nodes, elections, not_running } = completed.clone();
-            UpdateFailed { code: code.into(), remedy, seconds, nodes, elections, not_running }.into()
+            let UpdateCompleted { seconds, nodes, elections, not_running, .. } = completed.clone();
+            UpdateFailed {
+                code: code.into(),
+                remedy,
+                seconds,
+                nodes,
+                elections,
+                not_running,
+                low_priority_leader: None,
+                workloads: None,
+            }
+            .into()
         };
 
         let left_out =

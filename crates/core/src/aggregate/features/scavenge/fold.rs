@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use crate::aggregate::fold::{Folded, IntentRecord};
-use crate::aggregate::{Extension, Operation, Outcome, ScavengeEnded, ScavengeStep, StopReason, Update};
+use crate::aggregate::{Operation, Update};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::time::Moment;
-use crate::update::event::{Event, NodeResult};
+use crate::update::event::{Event, NodeResult, Outcome, ScavengeEnded, ScavengeStep, StopReason};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct ScavengeState {
@@ -58,7 +58,7 @@ impl ScavengeRun {
 impl ScavengeState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         let seen = folded.recorded.seen;
-        match (folded.event, folded.extension, &mut self.run) {
+        match (folded.event, &mut self.run) {
             (Some(Event::NodeSelected(_)), ..) => {
                 self.run = None;
                 self.progress = ScavengeProgress::default();
@@ -67,16 +67,16 @@ impl ScavengeState {
                 self.run = None;
                 self.bytes_freed = Some(0);
             }
-            (_, Some(Extension::ScavengeRequested(e)), _) => {
+            (Some(Event::ScavengeRequested(e)), _) => {
                 let announced = folded.intent_record();
                 self.run = Some(ScavengeRun { announced, step: e.step, process: e.process, started: None, stop: None });
             }
-            (_, Some(Extension::ScavengeStarted(e)), Some(run)) => run.started = Some((e.scavenge_id.clone(), seen)),
-            (_, Some(Extension::TaskStopRequested(e)), Some(run)) => {
+            (Some(Event::ScavengeStarted(e)), Some(run)) => run.started = Some((e.scavenge_id.clone(), seen)),
+            (Some(Event::TaskStopRequested(e)), Some(run)) => {
                 let announced = folded.intent_record();
                 run.stop = Some(ScavengeStop { announced, attempt: e.attempt, reason: e.reason });
             }
-            (_, Some(Extension::ScavengeEnded(e)), _) => self.end_run(e, seen),
+            (Some(Event::ScavengeEnded(e)), _) => self.end_run(e, seen),
             _ => {}
         }
     }

@@ -4,7 +4,6 @@
 //! - Elsewhere: `domain/scavenge.rs`, the checks in `update/plan/scavenge.rs`, and `scavenge.rs` in `esdb`.
 
 mod decide;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod run;
 mod watch;

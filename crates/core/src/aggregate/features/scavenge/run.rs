@@ -11,12 +11,12 @@ use super::fold::{ScavengeRun, ScavengeStop};
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::decide::task::{OpenTask, RunEnd};
-use crate::aggregate::{
-    Decision, EffectReport, Execution, NewEntry, Operation, Outcome, ScavengeEnded, ScavengePoll, ScavengeStarted,
-    ScavengeStep, SideEffect, StopReason, TaskStopRequested,
-};
+use crate::aggregate::{Decision, EffectReport, Execution, Operation, ScavengePoll, SideEffect};
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
+use crate::update::event::{
+    Event, Outcome, ScavengeEnded, ScavengeStarted, ScavengeStep, StopReason, TaskStopRequested,
+};
 use crate::update::lifecycle::is_put_off;
 use crate::update::limits::TAKE_OVER_QUIET;
 
@@ -209,7 +209,7 @@ impl DecisionContext<'_> {
             Some(Ok(running)) if *running != ended.scavenge_id => running.clone(),
             _ => None,
         };
-        Decision::Record(vec![NewEntry::from(ended), self.task_ended(task, end)])
+        Decision::Record(vec![Event::from(ended), self.task_ended(task, end)])
     }
 
     /// The end of the task, if this run brings its failures to [`FAILURES_MAX`].

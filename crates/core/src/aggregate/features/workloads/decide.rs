@@ -7,15 +7,12 @@ use std::time::Duration;
 
 use super::watch::WorkloadReads;
 use crate::aggregate::decide::DecisionContext;
-use crate::aggregate::{
-    Decision, Extension, InterruptedWorkloads, NewEntry, WorkloadFields, WorkloadKind, WorkloadList, WorkloadState,
-    Workloads,
-};
+use crate::aggregate::{Decision, WorkloadList};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::domain::words::count;
-use crate::update::event::Event;
+use crate::update::event::{Event, InterruptedWorkloads, WorkloadKind, WorkloadState, Workloads};
 use crate::update::state::Step;
 
 /// The time that workloads have to return after a leader change.
@@ -34,13 +31,14 @@ impl DecisionContext<'_> {
     /// Adds the record of the workloads to the last event that can hold it, if that record has changed.
     pub(in crate::aggregate) fn with_workloads(&self, decision: Decision) -> Decision {
         let Decision::Record(mut entries) = decision else { return decision };
-        if let Some(at) = entries.iter().rposition(|entry| WorkloadFields::EVENTS.contains(&entry.type_name())) {
+        if let Some(at) = entries.iter_mut().rposition(|event| event.workloads_mut().is_some()) {
             let workloads = match resigning_leader(&entries[at]) {
                 Some((leader, epoch)) => self.workloads_at_resignation(leader, epoch),
-                None => self.workloads(entries[at].event().is_some_and(Event::ends_the_update)),
+                None => self.workloads(entries[at].ends_the_update()),
             };
-            let changed = workloads.filter(|new| self.update.workloads() != Some(new));
-            entries[at] = entries[at].clone().with_workloads(changed);
+            if let Some(field) = entries[at].workloads_mut() {
+                *field = workloads.filter(|new| self.update.workloads() != Some(new));
+            }
         }
         Decision::Record(entries)
     }
@@ -235,10 +233,10 @@ fn add_active(open: &mut InterruptedWorkloads, reads: &WorkloadReads, now: Momen
 }
 
 /// The leader and its epoch, if `entry` is the intent to make it resign.
-fn resigning_leader(entry: &NewEntry) -> Option<(&NodeName, i32)> {
-    match (entry.event(), entry.extension()) {
-        (Some(Event::ResignationRequested(e)), _) => Some((&e.node, e.epoch?)),
-        (_, Some(Extension::ElectionRequested(e))) => Some((&e.node, e.epoch)),
+fn resigning_leader(entry: &Event) -> Option<(&NodeName, i32)> {
+    match entry {
+        Event::ResignationRequested(e) => Some((&e.node, e.epoch?)),
+        Event::ElectionRequested(e) => Some((&e.node, e.epoch)),
         _ => None,
     }
 }

@@ -1,9 +1,9 @@
 //! The latest record of the leader's workloads, and the time of the last leader change.
 
+use crate::aggregate::Update;
 use crate::aggregate::fold::Folded;
-use crate::aggregate::{Extension, Update, Workloads};
 use crate::domain::time::Moment;
-use crate::update::event::Event;
+use crate::update::event::{Event, Workloads};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct RecordedWorkloads {
@@ -15,18 +15,24 @@ pub(in crate::aggregate) struct RecordedWorkloads {
 }
 
 impl RecordedWorkloads {
-    pub fn evolve(&mut self, folded: Folded<'_>, workloads: Option<&Workloads>) {
-        if matches!(folded.event, Some(Event::ResignationRequested(_) | Event::LeadershipTransferred(_)))
-            || matches!(folded.extension, Some(Extension::ElectionRequested(_) | Extension::ElectionEnded(_)))
-        {
+    pub fn evolve(&mut self, folded: Folded<'_>) {
+        if matches!(
+            folded.event,
+            Some(
+                Event::ResignationRequested(_)
+                    | Event::LeadershipTransferred(_)
+                    | Event::ElectionRequested(_)
+                    | Event::ElectionEnded(_)
+            )
+        ) {
             self.leader_changed = folded.recorded.seen;
         }
-        match (folded.event, folded.extension) {
-            (Some(Event::ResignationRequested(e)), _) => self.resigned_epoch = e.epoch,
-            (_, Some(Extension::ElectionRequested(e))) => self.resigned_epoch = Some(e.epoch),
+        match folded.event {
+            Some(Event::ResignationRequested(e)) => self.resigned_epoch = e.epoch,
+            Some(Event::ElectionRequested(e)) => self.resigned_epoch = Some(e.epoch),
             _ => {}
         }
-        if let Some(workloads) = workloads {
+        if let Some(workloads) = folded.event.and_then(Event::workloads) {
             self.latest = Some(workloads.clone());
         }
     }

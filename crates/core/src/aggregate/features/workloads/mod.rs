@@ -8,7 +8,6 @@
 //! - Elsewhere: `observer.rs` in `worker`, and `workloads.rs` in `views`.
 
 mod decide;
-pub(in crate::aggregate) mod events;
 mod fold;
 mod watch;
 

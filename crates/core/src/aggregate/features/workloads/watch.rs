@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::aggregate::{Update, WorkloadKind};
+use crate::aggregate::Update;
 use crate::domain::time::Moment;
 use crate::domain::watch::{is_projection_running, is_projection_stopped};
+use crate::update::event::WorkloadKind;
 
 /// The workloads of one kind, as a leader lists them.
 #[derive(Clone, Debug, Default)]

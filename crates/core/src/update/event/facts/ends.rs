@@ -2,7 +2,7 @@
 
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::stored::stored;
-use crate::update::event::Event;
+use crate::update::event::{Event, LowPriorityLeader, Workloads};
 
 macro_rules! ends {
     ($( $(#[$about:meta])* struct $name:ident { $($fields:tt)* } )*) => { stored! { $(
@@ -17,19 +17,29 @@ macro_rules! ends {
             elections: u32,
             /// The nodes that are not known to be running. Any node listed here needs immediate attention.
             not_running: Vec<NodeName>,
+            /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
+            #[cfg_attr(test, schemars(with = "Workloads"))]
+            workloads?: Workloads,
         }
     )* } };
 }
 
 ends! {
     /// Final event: all nodes were updated or skipped.
-    struct UpdateCompleted {}
+    struct UpdateCompleted {
+        /// The leader at the end of the update.
+        #[cfg_attr(test, schemars(with = "LowPriorityLeader"))]
+        low_priority_leader?: LowPriorityLeader,
+    }
     /// Final event: the update failed.
     struct UpdateFailed {
         /// The stable error code.
         code: String,
         /// The recommended action for the operator.
         remedy: String,
+        /// The leader at the end of the update.
+        #[cfg_attr(test, schemars(with = "LowPriorityLeader"))]
+        low_priority_leader?: LowPriorityLeader,
     }
     /// Final event: the update was cancelled.
     struct UpdateCancelled {
@@ -37,6 +47,9 @@ ends! {
         by: Option<String>,
         /// The reason given for the cancellation.
         why: Option<String>,
+        /// The leader at the end of the update.
+        #[cfg_attr(test, schemars(with = "LowPriorityLeader"))]
+        low_priority_leader?: LowPriorityLeader,
     }
     /// Final event: another update replaced this one.
     struct UpdateSuperseded {

@@ -11,6 +11,9 @@ use crate::domain::ids::{Incarnation, NodeName, Revision, WorkerName};
 use crate::domain::reason::Code;
 use crate::domain::stored::stored;
 use crate::domain::writes::{ProbedWrites, at_most};
+use crate::update::event::details::optional_fields;
+use crate::update::event::{GateName, ProbeInterval, Workloads};
+use crate::update::spec::Spec;
 
 pub use ends::*;
 pub use node::*;
@@ -43,6 +46,9 @@ stored! {
         request: UpdateRequested,
         /// The canonical id of the cluster: the sorted addresses of its expected members.
         cluster_id: String,
+        /// The operation and its options.
+        #[cfg_attr(test, schemars(with = "Spec"))]
+        spec?: Spec,
     }
 
     /// Final event: the request was rejected.
@@ -95,6 +101,14 @@ stored! {
         /// Measurements related to the delay.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         numbers: Vec<Number>,
+        /// The nodes that did not respond to the worker's last poll.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unresponsive: Vec<NodeName>,
+        /// The change freeze that blocks the update: the revision of its event in the cluster's freeze stream.
+        freeze_revision?: Revision,
+        /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
+        #[cfg_attr(test, schemars(with = "Workloads"))]
+        workloads?: Workloads,
     }
 
     /// A measurement related to a wait.
@@ -113,6 +127,9 @@ stored! {
         writes: ProbedWrites,
         /// The longest write gap that the request allows, in seconds.
         limit_seconds?: f64,
+        /// Present only for the worker's own probe.
+        #[serde(flatten, deserialize_with = "optional_fields")]
+        interval: Option<ProbeInterval>,
     }
 
     /// The update is waiting for an operator's approval.
@@ -133,6 +150,12 @@ stored! {
         found: String,
         /// The recommended action for the operator.
         remedy: String,
+        /// The gate.
+        #[cfg_attr(test, schemars(with = "GateName"))]
+        gate?: GateName,
+        /// The nodes that did not respond to the worker's last poll.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unresponsive: Vec<NodeName>,
     }
 }
 

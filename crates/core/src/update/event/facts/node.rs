@@ -5,9 +5,12 @@ use uuid::Uuid;
 use super::plan::Role;
 use crate::domain::catch_up::{Baseline, DataJudgement};
 use crate::domain::cluster::NodeState;
+use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, InstanceType, NodeName, ProcessId};
 use crate::domain::instance::InstanceState;
 use crate::domain::stored::stored;
+use crate::update::event::details::optional_fields;
+use crate::update::event::{CheckedLicense, DeclaredRestart, FollowerProcess, Refusal, TaskResult, Workloads};
 
 macro_rules! node_facts {
     ($( $(#[$about:meta])* struct $name:ident { $($fields:tt)* } )*) => { stored! { $(
@@ -76,6 +79,12 @@ node_facts! {
         /// The leader's epoch. If it is later than at the previous resignation, the node was re-elected in between.
         /// Absent in older histories.
         epoch?: i32,
+        /// The other voters, to detect one that restarts after the election.
+        #[cfg_attr(test, schemars(with = "Vec<FollowerProcess>"))]
+        followers?: Vec<FollowerProcess>,
+        /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
+        #[cfg_attr(test, schemars(with = "Workloads"))]
+        workloads?: Workloads,
     }
     /// Another node became the leader.
     struct LeadershipTransferred {
@@ -95,6 +104,10 @@ node_facts! {
         baseline: Option<Baseline>,
         /// The id of the process being stopped. Absent if the node did not respond.
         process: Option<ProcessId>,
+        /// The disk that holds the node's database, to detect a volume that is missing afterwards.
+        disk?: Disk,
+        /// The instance's public IP address, if it is no Elastic IP. The stop releases it.
+        public_ip?: String,
     }
     /// Intent: run a reboot, command or scavenge on a node instead of stopping it.
     struct TaskStarted {
@@ -108,6 +121,12 @@ node_facts! {
         baseline?: Baseline,
         /// The id of the last process seen before the task. Absent if the worker has seen none.
         process?: ProcessId,
+        /// The command's timeout, in seconds.
+        timeout_seconds?: f64,
+        /// The restart that the command declares.
+        restart?: DeclaredRestart,
+        /// The disk that holds the node's database, to detect a volume that is missing afterwards.
+        disk?: Disk,
     }
     /// A reboot, command or scavenge finished, with its outcome.
     struct TaskEnded {
@@ -120,6 +139,9 @@ node_facts! {
         restarted: bool,
         /// The error code, if the task failed or did not start.
         code?: String,
+        /// Absent in the events of earlier workers.
+        #[serde(flatten, deserialize_with = "optional_fields")]
+        result: Option<TaskResult>,
     }
     /// Intent: cancel the capacity reservations for a node.
     struct CapacityReleaseRequested {}
@@ -154,6 +176,9 @@ node_facts! {
         samples: Vec<CatchUpSample>,
         /// Whether the node kept its data.
         data_kept: DataJudgement,
+        /// Present only if the plan lists the node as licensed.
+        #[serde(flatten, deserialize_with = "optional_fields")]
+        checked_license: Option<CheckedLicense>,
     }
     /// An external change or another unexpected state was detected.
     struct ForeignChangeSeen {
@@ -163,6 +188,9 @@ node_facts! {
         found: String,
         /// The expected value or state.
         expected: String,
+        /// Why an instance was not stopped or not tagged, if this event reports that.
+        #[serde(flatten, deserialize_with = "optional_fields")]
+        refusal: Option<Refusal>,
     }
     /// Intent: restore a node's original priority.
     struct PriorityRestorationRequested {
@@ -183,6 +211,9 @@ node_facts! {
         instance_type: InstanceType,
         /// The duration of each phase, in seconds.
         seconds: PhaseSeconds,
+        /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
+        #[cfg_attr(test, schemars(with = "Workloads"))]
+        workloads?: Workloads,
     }
     /// The node is running in its original state again.
     struct NodeRolledBack {
@@ -241,6 +272,9 @@ instance_facts! {
         again: bool,
         /// EC2's response.
         ec2: Ec2Word,
+        /// EC2's message for the error code.
+        #[cfg_attr(test, schemars(with = "String"))]
+        ec2_message?: String,
     }
     /// Intent: reboot a running instance whose node is unresponsive.
     struct InstanceRebootRequested {}
@@ -251,6 +285,9 @@ instance_facts! {
         /// The error code if EC2 refused the reboot or did not respond; the reboot is not repeated. `nodeAnswers` or
         /// `instanceNotRunning` if the reboot was aborted.
         code?: String,
+        /// EC2's message for the error code.
+        #[cfg_attr(test, schemars(with = "String"))]
+        ec2_message?: String,
     }
     /// Intent: create a capacity reservation for an instance type, so that the node can start with it.
     struct CapacityRequested {

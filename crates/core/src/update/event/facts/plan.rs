@@ -6,6 +6,8 @@ use crate::domain::ids::{Address, InstanceId, InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::quorum::Voters;
 use crate::domain::stored::{shown_as_stored, stored};
+use crate::update::event::PlanDetails;
+use crate::update::event::details::optional_fields;
 
 stored! {
     /// The plan of the update: which nodes it changes, and in which order.
@@ -20,6 +22,9 @@ stored! {
         checks: Vec<PlannedCheck>,
         /// A digest of the members and their order.
         digest: String,
+        /// Absent if all of them are empty.
+        #[serde(flatten, deserialize_with = "optional_fields")]
+        details: Option<PlanDetails>,
     }
 
     /// A cluster member at planning time.

@@ -6,7 +6,7 @@ mod prepare;
 mod transitions;
 
 use super::super::event::*;
-use super::{Recorded, State, Step, node_of};
+use super::{Recorded, State, Step};
 use crate::domain::catch_up::DataKept;
 use crate::update::refusal::Refusal;
 
@@ -19,7 +19,7 @@ impl State {
     pub(super) fn apply_to_node(&mut self, recorded: &Recorded, event: &Event) -> Result<(), String> {
         let illegal = |why: String| Err(format!("{} {why}", event.type_name()));
         let Some(current) = self.in_hand.as_mut() else { return illegal("while no node is selected".into()) };
-        let Some(node) = node_of(event).filter(|node| **node == current.node) else {
+        let Some(node) = event.node().filter(|node| **node == current.node) else {
             return illegal(format!("for a node other than {}", current.node));
         };
         if !current.may_be_followed_by(event) {

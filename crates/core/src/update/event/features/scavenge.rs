@@ -1,8 +1,8 @@
-//! The events of scavenge runs. **A storage contract**, like `aggregate::events`.
+//! The events of scavenge runs.
 
-use crate::aggregate::Outcome;
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::stored::stored;
+use crate::update::event::Outcome;
 
 stored! {
     /// The purpose of a scavenge run. A node's runs follow this order, and each must succeed before the next starts.

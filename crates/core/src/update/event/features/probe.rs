@@ -1,4 +1,4 @@
-//! The fields that were added to `WritesProbed`. **A storage contract**, like `aggregate::events`.
+//! The fields that were added to `WritesProbed`.
 
 use crate::domain::stored::stored;
 

@@ -1,8 +1,8 @@
 //! The events about Auto Scaling groups. Like those in `aggregate::events`, they are a storage contract.
 
-use crate::aggregate::Outcome;
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::stored::stored;
+use crate::update::event::Outcome;
 
 stored! {
     /// The state of an Auto Scaling group when it is adopted, or before a member is taken down. Recorded again if the

@@ -1,10 +1,11 @@
 //! The record of the leader's workloads: the continuous projections and persistent subscriptions that must continue
-//! after a leader change. **A storage contract**, like `aggregate::events`.
+//! after a leader change.
 
 use std::collections::BTreeMap;
 
 use crate::domain::ids::NodeName;
 use crate::domain::stored::stored;
+use crate::update::event::Event;
 
 stored! {
     /// Why a projection or subscription group is listed.
@@ -41,36 +42,6 @@ stored! {
         subscriptions: InterruptedWorkloads,
     }
 
-    /// Added to the events in [`WorkloadFields::EVENTS`].
-    struct WorkloadFields {
-        /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
-        workloads: Workloads,
-    }
-}
-
-impl WorkloadFields {
-    /// The event types that may have these fields. A type of their own would halt an older worker.
-    pub(crate) const EVENTS: [&str; 10] = [
-        "ResignationRequested",
-        "ElectionRequested",
-        "ElectionEnded",
-        "CanaryPassed",
-        "NodeUpdated",
-        "StepDelayed",
-        "UpdateCompleted",
-        "UpdateFailed",
-        "UpdateCancelled",
-        "UpdateSuperseded",
-    ];
-
-    /// Decodes the record from a stored event's data, if the event has one.
-    pub(crate) fn read(type_name: &str, data: &serde_json::Value) -> serde_json::Result<Option<Workloads>> {
-        if data.get("workloads").is_none() || !Self::EVENTS.contains(&type_name) {
-            return Ok(None);
-        }
-        let fields: Self = serde::Deserialize::deserialize(data)?;
-        Ok(Some(fields.workloads))
-    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,5 +68,35 @@ impl Workloads {
             WorkloadKind::Projections => &self.projections,
             WorkloadKind::Subscriptions => &self.subscriptions,
         }
+    }
+}
+/// Borrows the field `workloads`, which is recorded with other events instead of in one of its own.
+macro_rules! workloads {
+    ($event:expr, $($borrow:tt)+) => {
+        match $event {
+            Event::ResignationRequested(e) => Some($($borrow)+ e.workloads),
+            Event::ElectionRequested(e) => Some($($borrow)+ e.workloads),
+            Event::ElectionEnded(e) => Some($($borrow)+ e.workloads),
+            Event::CanaryPassed(e) => Some($($borrow)+ e.workloads),
+            Event::NodeUpdated(e) => Some($($borrow)+ e.workloads),
+            Event::StepDelayed(e) => Some($($borrow)+ e.workloads),
+            Event::UpdateCompleted(e) => Some($($borrow)+ e.workloads),
+            Event::UpdateFailed(e) => Some($($borrow)+ e.workloads),
+            Event::UpdateCancelled(e) => Some($($borrow)+ e.workloads),
+            Event::UpdateSuperseded(e) => Some($($borrow)+ e.workloads),
+            _ => None,
+        }
+    };
+}
+
+#[expect(clippy::wildcard_enum_match_arm, reason = "the other types lack the field")]
+impl Event {
+    /// The field `workloads`, if the event's type has it.
+    pub(crate) fn workloads_mut(&mut self) -> Option<&mut Option<Workloads>> {
+        workloads!(self, &mut)
+    }
+
+    pub fn workloads(&self) -> Option<&Workloads> {
+        workloads!(self, &)?.as_ref()
     }
 }

@@ -1,4 +1,4 @@
-//! The events that record outages which the update did not cause. **A storage contract**, like `aggregate::events`.
+//! The events that record outages which the update did not cause.
 
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;

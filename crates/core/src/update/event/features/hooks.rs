@@ -1,10 +1,10 @@
-//! The events of hooks. **A storage contract**, like `aggregate::events`.
+//! The events of hooks.
 
 use uuid::Uuid;
 
-use crate::aggregate::Outcome;
 use crate::domain::ids::NodeName;
 use crate::domain::stored::stored;
+use crate::update::event::Outcome;
 
 stored! {
     /// When a hook runs.

@@ -1,4 +1,4 @@
-//! Extends the schemas of the released types with later additions: the other operations, the options and [`Extension`].
+//! The schema of the fields that hold a request's spec.
 
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
@@ -37,89 +37,9 @@ enum Strategy {
     Ec2InstanceTypeUpdate,
 }
 
-/// Adds `T` to the generator's definitions, and returns its name there.
-fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> String {
-    generator.subschema_for::<T>();
-    T::schema_name().into_owned()
-}
-
-/// The generator's definitions, including all additions.
+/// The generator's definitions, with every strategy.
 pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
-    let g = &mut generator;
-    let mut fields = vec![
-        ("UpdateAccepted", define::<AcceptedFields>(g)),
-        ("UpdatePlanned", define::<PlannedFields>(g)),
-        ("ResignationRequested", define::<ResignationFields>(g)),
-        ("InstanceStopRequested", define::<StopFields>(g)),
-        ("ForeignChangeSeen", define::<Refusal>(g)),
-        ("TaskStarted", define::<TaskFields>(g)),
-        ("TaskEnded", define::<TaskResult>(g)),
-        ("UpdateParked", define::<ParkedFields>(g)),
-        ("StepDelayed", define::<DelayedFields>(g)),
-        ("UpdateParked", define::<UnresponsiveNodes>(g)),
-        ("InstanceStartFailed", define::<Ec2Explanation>(g)),
-        ("InstanceRebooted", define::<Ec2Explanation>(g)),
-        ("CaughtUp", define::<CheckedLicense>(g)),
-        ("WritesProbed", define::<ProbeInterval>(g)),
-        ("UpdateCompleted", define::<EndFields>(g)),
-        ("UpdateFailed", define::<EndFields>(g)),
-        ("UpdateCancelled", define::<EndFields>(g)),
-    ];
-    fields.extend(WorkloadFields::EVENTS.map(|event| (event, define::<WorkloadFields>(g))));
-    let types = [
-        define::<HookStarted>(g),
-        define::<HookEnded>(g),
-        define::<HookSkipped>(g),
-        define::<HealthChanged>(g),
-        define::<RestartAwaited>(g),
-        define::<RestartSeen>(g),
-        define::<RestartNotSeen>(g),
-        define::<ScavengeRequested>(g),
-        define::<ScavengeStarted>(g),
-        define::<ScavengeEnded>(g),
-        define::<TaskStopRequested>(g),
-        define::<CapacityReserved>(g),
-        define::<CanarySelected>(g),
-        define::<LeaderMeasured>(g),
-        define::<ElectionPriorityRequested>(g),
-        define::<ElectionPriorityRestored>(g),
-        define::<ElectionRequested>(g),
-        define::<ElectionEnded>(g),
-        define::<CanaryStarted>(g),
-        define::<CanaryPassed>(g),
-        define::<CanaryFailed>(g),
-        define::<CanaryReplaced>(g),
-        define::<FailoverFailed>(g),
-        define::<PeerCallsDenied>(g),
-        define::<PeerCallsAccepted>(g),
-        define::<GroupObserved>(g),
-        define::<GroupSuspendRequested>(g),
-        define::<GroupSuspended>(g),
-        define::<GroupSuspensionLifted>(g),
-        define::<GroupResumeRequested>(g),
-        define::<GroupResumed>(g),
-        define::<GroupLeftSuspended>(g),
-        define::<GroupSuspensionRestored>(g),
-        define::<MemberDown>(g),
-        define::<MemberUp>(g),
-        define::<ReplicaLeftOut>(g),
-        define::<QuorumLost>(g),
-        define::<QuorumRestored>(g),
-    ];
     let mut all = Value::Object(generator.take_definitions(true));
-    for (event, added) in &fields {
-        // Older workers do not write the added fields, so none of them is required.
-        let added = all[added].clone();
-        for (name, schema) in super::fields(&added).expect("fields") {
-            all[*event]["properties"][name] = schema.clone();
-        }
-    }
-    all.as_object_mut().expect("an object").retain(|name, _| fields.iter().all(|(_, added)| added != name));
-    all["Event"]["oneOf"].as_array_mut().expect("variants").extend(types.map(|name| {
-        let properties =
-            json!({ "type": { "const": name, "type": "string" }, "data": { "$ref": format!("#/$defs/{name}") } });
-        json!({ "type": "object", "properties": properties, "required": ["type", "data"] })
-    }));
     // The field stays in the schema, because stored requests may contain it.
     all["UpdateRequested"]["properties"]["replicasTogether"] = json!({
         "description": "Not supported: a request that sets this to `true` is refused.",

@@ -1,8 +1,8 @@
-//! The result of a capacity reservation. **A storage contract**, like `aggregate::events`.
+//! The result of a capacity reservation.
 
-use crate::aggregate::Outcome;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::stored::stored;
+use crate::update::event::Outcome;
 
 stored! {
     /// The outcome of a `CapacityRequested`.

@@ -1,8 +1,8 @@
-//! The events of a canary leader. **A storage contract**, like `aggregate::events`.
+//! The events of a canary leader.
 
-use crate::aggregate::{FollowerProcess, Outcome};
 use crate::domain::ids::{InstanceType, NodeName, ProcessId};
 use crate::domain::stored::stored;
+use crate::update::event::{FollowerProcess, Outcome, Workloads};
 
 stored! {
     /// A resized voter will be tried as the leader before another voter is selected.
@@ -77,6 +77,9 @@ stored! {
         /// The other voters, to detect one that restarts after the election.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         followers: Vec<FollowerProcess>,
+        /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
+        #[cfg_attr(test, schemars(with = "Workloads"))]
+        workloads?: Workloads,
     }
 
     /// An election has had a winner for five seconds, and remote probes have reported them; or it was not held.
@@ -89,6 +92,9 @@ stored! {
         seconds?: f64,
         /// Why there is no winner.
         reason?: String,
+        /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
+        #[cfg_attr(test, schemars(with = "Workloads"))]
+        workloads?: Workloads,
     }
 
     /// The canary is the leader, and is watched from now on. Recorded again after a pause.
@@ -105,6 +111,9 @@ stored! {
     struct CanaryPassed {
         /// The canary.
         node: NodeName,
+        /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
+        #[cfg_attr(test, schemars(with = "Workloads"))]
+        workloads?: Workloads,
     }
 
     /// Why a canary failed.

@@ -1,4 +1,4 @@
-//! The records of a node that denies its peers' calls. **A storage contract**, like `aggregate::events`.
+//! The records of a node that denies its peers' calls.
 
 use crate::domain::ids::NodeName;
 use crate::domain::stored::stored;

@@ -1,4 +1,4 @@
-//! The record of a resignation that did harm. **A storage contract**, like `events`.
+//! The record of a resignation that did harm.
 
 use crate::domain::ids::{Address, NodeName, ProcessId};
 use crate::domain::stored::stored;
@@ -12,11 +12,6 @@ stored! {
         process: ProcessId,
     }
 
-    /// Added to `ResignationRequested`.
-    struct ResignationFields {
-        /// The other voters, to detect one that restarts after the election.
-        followers: Vec<FollowerProcess>,
-    }
 
     /// The leader that resigned was elected again, and another voter has restarted since the resignation.
     struct FailoverFailed {

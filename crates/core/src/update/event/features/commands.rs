@@ -1,7 +1,8 @@
-//! A command's terms, and the events of its restart. **A storage contract**, like `aggregate::events`.
+//! A command's terms, and the events of its restart.
 
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::stored::stored;
+use crate::update::event::TaskStarted;
 
 stored! {
     /// What a command restarts.
@@ -88,5 +89,12 @@ impl CommandTerms {
     /// The terms of a command that is killed after `timeout`.
     pub fn new(timeout: std::time::Duration, restart: Option<DeclaredRestart>) -> Self {
         Self { timeout_seconds: timeout.as_secs_f64(), restart }
+    }
+}
+
+impl TaskStarted {
+    /// The terms of the task, if it is a command.
+    pub fn terms(&self) -> Option<CommandTerms> {
+        Some(CommandTerms { timeout_seconds: self.timeout_seconds?, restart: self.restart })
     }
 }
