@@ -24,8 +24,6 @@ pub(crate) use self::ssm::is_used_by as uses_ssm;
 use crate::config::commands::{ConfiguredCommand, RestartPolicy};
 use crate::config::secrets::Secrets;
 use crate::config::{Cluster, Config};
-use crate::domain::auto_scaling::GroupAccess;
-use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
 use crate::ports::EventLog;
@@ -145,14 +143,6 @@ impl Commands for Configured {
 
     fn around(&self, cluster: &ClusterName, when: AroundNode) -> Option<Run> {
         hooks::select(&self.clusters.get(cluster)?.hooks, when)
-    }
-
-    fn reserved_places(&self, cluster: &ClusterName) -> u32 {
-        self.clusters.get(cluster).map_or(RESERVED_PLACES, |cluster| cluster.max_reserved_places)
-    }
-
-    fn group_access(&self, cluster: &ClusterName) -> GroupAccess {
-        self.clusters.get(cluster).map(|cluster| cluster.group_access).unwrap_or_default()
     }
 
     fn client(&self, cluster: &ClusterName) -> Option<Arc<dyn EventLog>> {

@@ -7,9 +7,8 @@ use crate::aggregate::{Operation, ResolvedSpec, Spec};
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::config::Config;
-use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
-use crate::domain::reason::{AUTO_SCALING_GROUP, AUTO_SCALING_VOLUME, Code};
+use crate::domain::reason::Code;
 use crate::ports::{Clock, EventLog};
 use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
 use crate::update::event::{HookNames, Reason};
@@ -157,21 +156,7 @@ impl KnownCommands {
         if self.clusters.contains(cluster) {
             return resolve_spec(spec, cluster, &*self.commands);
         }
-        ResolvedSpec::from(spec.clone()).with_group_access(self.commands.group_access(cluster))
-    }
-
-    /// Replaces waivers of `autoScalingGroup` with waivers of `autoScalingVolume`, if the cluster allows members of
-    /// groups. For such a cluster, both waivers mean the same to a current worker. An older worker, however, would
-    /// accept a waiver of `autoScalingGroup` and stop members without suspending their group.
-    pub fn narrow_waivers(&self, submission: &mut Submission) {
-        if self.commands.group_access(&submission.request.cluster) == GroupAccess::Refuse {
-            return;
-        }
-        for waiver in &mut submission.waivers {
-            if waiver.check.as_deref() == Some(AUTO_SCALING_GROUP) {
-                waiver.check = Some(AUTO_SCALING_VOLUME.into());
-            }
-        }
+        ResolvedSpec::from(spec.clone())
     }
 
     pub fn hooks(&self, cluster: &ClusterName) -> HookNames {
@@ -220,7 +205,6 @@ pub(crate) async fn validate(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::app::request::parse_waiver;
 
     #[test]
     fn a_missing_program_is_reported_only_if_apply_would_run_it() {
@@ -249,19 +233,6 @@ mod tests {
             let warnings = commands.local_warnings(&spec, &"prod".into());
             assert_eq!(warnings.len(), usize::from(page.is_some()), "{warnings:?}");
             assert!(page.is_none_or(|page| warnings[0].contains(page)), "{warnings:?}");
-        }
-    }
-
-    #[test]
-    fn a_request_that_relies_on_a_suspension_has_no_waiver_that_an_older_worker_accepts() {
-        for (access, recorded) in [("refuse", AUTO_SCALING_GROUP), ("suspend", AUTO_SCALING_VOLUME)] {
-            let text = format!("[clusters.prod]\nseeds = ['a:1']\nauto_scaling_groups = '{access}'");
-            let config = Config::parse("x.toml".as_ref(), &text).unwrap();
-            let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
-            let waivers = vec![parse_waiver("autoScalingGroup@esdb-1").unwrap().event(None, None, None)];
-            let mut submission = Submission { request, waivers };
-            KnownCommands::of_client(&config).narrow_waivers(&mut submission);
-            assert_eq!(submission.waivers[0].check.as_deref(), Some(recorded));
         }
     }
 }

@@ -367,6 +367,8 @@ fn with_clients(cluster: &Cluster, admin: Arc<dyn ClusterAdmin>, fleet: Arc<dyn 
             max_replication_delay: cluster.max_replication_delay,
             first_answer_timeout: cluster.first_answer_timeout.unwrap_or(FIRST_ANSWER_TIMEOUT),
             fence: cluster.fence,
+            group_access: cluster.group_access,
+            max_reserved_places: cluster.max_reserved_places,
         },
         admin,
         fleet,

@@ -10,7 +10,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::side_events::Asides;
-use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::ports::Clock;
 use crate::sim::world::SimWorld;
@@ -101,10 +100,6 @@ impl Commands for SimulatedCommands {
             AroundNode::AfterNode if has_hooks => Some(Run::of(REFILL)),
             _ => None,
         }
-    }
-
-    fn group_access(&self, _: &ClusterName) -> GroupAccess {
-        GroupAccess::Suspend
     }
 
     async fn run(&self, job: Job) -> RunResult {

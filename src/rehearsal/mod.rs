@@ -46,6 +46,8 @@ use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
 use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_command, encode_record};
 use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
+use crate::domain::auto_scaling::GroupAccess;
+use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, NodeName, StreamName, UpdateId, WorkerName};
 use crate::domain::quorum::Voters;
 use crate::domain::reason::WRITE_GAP;
@@ -444,6 +446,8 @@ async fn cluster_handle(options: &Options, stage: &Stage) -> Result<ClusterHandl
             max_replication_delay: DEFAULT_MAX_REPLICATION_DELAY,
             first_answer_timeout: first_answer_timeout(options.wishes.speed),
             fence: true,
+            group_access: GroupAccess::Suspend,
+            max_reserved_places: RESERVED_PLACES,
         },
         admin: Arc::new(admin),
         fleet: fleet::of(stage).await?,

@@ -112,8 +112,7 @@ pub(super) async fn start(
     body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
     let by = caller.require(Permission::Start)?;
-    let mut submission = parse_body(body)?.into_submission(by, &server.config)?;
-    server.commands.narrow_waivers(&mut submission);
+    let submission = parse_body(body)?.into_submission(by, &server.config)?;
     authorize_submission(caller, &submission)?;
 
     let cluster = &submission.request.cluster;

@@ -30,6 +30,8 @@ use esdb_rollout::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout::update::observed::Policy;
 use esdb_rollout::worker::{ClusterHandle, NodeMapping, survey_members};
 use esdb_rollout_core::aggregate::Activity;
+use esdb_rollout_core::domain::auto_scaling::GroupAccess;
+use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use serde_json::{Value, json};
 use support::{Cluster, config};
 use tempfile::TempDir;
@@ -286,6 +288,8 @@ fn policy() -> Policy {
         max_replication_delay: Duration::from_secs(5),
         first_answer_timeout: FIRST_ANSWER_TIMEOUT,
         fence: true,
+        group_access: GroupAccess::Refuse,
+        max_reserved_places: RESERVED_PLACES,
     }
 }
 

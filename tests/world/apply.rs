@@ -29,6 +29,7 @@ use esdb_rollout::update::state::State;
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, checkpoint};
 use esdb_rollout_core::aggregate::{Operation, Spec};
+use esdb_rollout_rig::with_group_access;
 use esdb_rollout_rig::{Rig, Truth, quick_world, request};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -77,10 +78,6 @@ impl Commands for Drain {
             AroundNode::AfterNode => Some(Run::of("undrain")),
             _ => None,
         }
-    }
-
-    fn group_access(&self, _: &ClusterName) -> GroupAccess {
-        GroupAccess::Suspend
     }
 
     async fn run(&self, job: Job) -> RunResult {
@@ -150,7 +147,11 @@ impl Fixture {
     fn spawn(&self, args: ApplyArgs) -> Process {
         capture_output();
         let (signals, interrupts) = watch::channel(Interrupt::None);
-        let foreground = Foreground::new(self.rig.worker(0), self.drain.clone(), interrupts);
+        let foreground = Foreground::new(
+            with_group_access(self.rig.worker(0), GroupAccess::Suspend),
+            self.drain.clone(),
+            interrupts,
+        );
         let task = tokio::spawn(async move {
             let result = apply::run(&args, &Config::default(), &foreground).await;
             result.map_err(|failure| (failure.exit(), failure.to_string()))
@@ -161,7 +162,11 @@ impl Fixture {
     /// Starts the standing worker `w1`, with the same hooks as `apply`.
     fn standing_worker(&self) -> (JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>) {
         let (stop, stopped) = watch::channel(Stop::No);
-        let worker = self.rig.worker(1).run_with(self.drain.clone(), StartPoint::CheckpointOrBeginning, stopped);
+        let worker = with_group_access(self.rig.worker(1), GroupAccess::Suspend).run_with(
+            self.drain.clone(),
+            StartPoint::CheckpointOrBeginning,
+            stopped,
+        );
         (tokio::spawn(worker), stop)
     }
 

@@ -32,8 +32,8 @@ use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{
     AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws, look_for_events_of_aws,
 };
-use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
+use esdb_rollout_rig::with_group_access;
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
 use tokio::sync::{Notify, watch};
@@ -262,9 +262,9 @@ impl Process {
             notifier(rig, &worker.writer, addressees(&worker.writer.worker)).run_with(worker.clusters.clone(), ending),
         );
 
-        let access = Arc::new(Access(GroupAccess::Suspend));
         parts.spawn(async move {
-            let exit = worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped).await;
+            let exit =
+                with_group_access(worker, GroupAccess::Suspend).run(StartPoint::CheckpointOrBeginning, stopped).await;
             tracing::debug!(?exit, "the worker has exited");
             notifying.abort();
         });
@@ -457,8 +457,7 @@ async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
         let (_stop, stopped) = watch::channel(Stop::No);
         let (_end, ending) = watch::channel(false);
         tokio::spawn(notifier(&rig, &worker.writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
-        let access = Arc::new(Access(GroupAccess::Suspend));
-        tokio::spawn(worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped));
+        tokio::spawn(with_group_access(worker, GroupAccess::Suspend).run(StartPoint::CheckpointOrBeginning, stopped));
 
         rig.append(request("m6i.xlarge").into(), 1).await;
         rig.until("InstanceStopped", 1).await;

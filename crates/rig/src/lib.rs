@@ -2,7 +2,6 @@
 //!
 //! A test fails if its worker stops or reboots the leader or a second voter. A failing test prints the timeline.
 
-pub mod access;
 pub mod bomb;
 pub mod logs;
 mod monitor;
@@ -19,6 +18,8 @@ use std::time::Duration;
 
 use esdb_rollout_core::aggregate::Spec;
 use esdb_rollout_core::codec::{Writer, encode_command};
+use esdb_rollout_core::domain::auto_scaling::GroupAccess;
+use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::ids::{Address, ClusterName, Incarnation, UpdateId, WorkerName};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{Clock, ClusterAdmin, EventLog, Expected, Fleet, SystemClock};
@@ -93,6 +94,13 @@ pub fn lifecycle_types() -> impl Iterator<Item = &'static str> {
     Event::TYPES.iter().copied().filter(|name| Event::kind_of(name) != Some(Kind::Feature))
 }
 
+/// The worker with this `auto_scaling_groups` for each of its clusters.
+pub fn with_group_access(worker: Worker, access: GroupAccess) -> Worker {
+    let mut clusters = (*worker.clusters).clone();
+    clusters.values_mut().for_each(|cluster| cluster.policy.group_access = access);
+    Worker { clusters: Arc::new(clusters), ..worker }
+}
+
 /// A sequence of IDs that depends only on `seed`.
 pub fn seeded_ids(seed: Uuid) -> RandomId {
     let count = AtomicU64::new(0);
@@ -154,6 +162,8 @@ impl Rig {
                 max_replication_delay: Duration::from_secs(5),
                 first_answer_timeout: FIRST_ANSWER_TIMEOUT,
                 fence: true,
+                group_access: GroupAccess::Refuse,
+                max_reserved_places: RESERVED_PLACES,
             },
             admin: self.admin.clone(),
             fleet: self.monitor.check_stops(self.fleet.clone()),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::ClusterHandle;
 use crate::aggregate::{Disruption, ResolvedSpec};
 use crate::domain::auto_scaling::{
     Group, GroupAccess, GroupInspection, GroupSurvey, HealthProblem, LaunchSource, protects_members,
@@ -53,7 +54,7 @@ async fn launch_types(fleet: &dyn Fleet, source: &LaunchSource) -> Ec2Answer<Vec
 }
 
 /// Collects the inputs of the preflight checks for the groups of the surveyed members.
-pub(super) async fn survey_groups(fleet: &dyn Fleet, spec: &ResolvedSpec, survey: &Survey) -> GroupSurvey {
+pub(super) async fn survey_groups(cluster: &ClusterHandle, spec: &ResolvedSpec, survey: &Survey) -> GroupSurvey {
     let mut groups = GroupSurvey::new();
     if spec.disruption() < Disruption::Process {
         return groups;
@@ -64,7 +65,7 @@ pub(super) async fn survey_groups(fleet: &dyn Fleet, spec: &ResolvedSpec, survey
     for name in names {
         let members = instances().filter(|instance| instance.auto_scaling_group.as_ref() == Some(name));
         let ids: Vec<InstanceId> = members.map(|instance| instance.id.clone()).collect();
-        groups.insert(name.clone(), inspect(fleet, name, &ids, spec.group_access()).await);
+        groups.insert(name.clone(), inspect(&*cluster.fleet, name, &ids, cluster.policy.group_access).await);
     }
     groups
 }

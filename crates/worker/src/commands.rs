@@ -6,8 +6,6 @@ use std::time::Duration;
 use async_trait::async_trait;
 use uuid::Uuid;
 
-use crate::domain::auto_scaling::GroupAccess;
-use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
 use crate::domain::reason::Code;
 use crate::ports::EventLog;
@@ -153,7 +151,7 @@ pub enum AroundNode {
     WhileOut,
 }
 
-/// Runs commands and hooks on the worker's machine, and provides the related per-cluster settings.
+/// Runs commands and hooks on the worker's machine.
 #[async_trait]
 pub trait Commands: Send + Sync {
     /// Returns the command's settings, if the configuration allows this run on this cluster.
@@ -165,16 +163,6 @@ pub trait Commands: Send + Sync {
     /// Returns the cluster's hook for this point in a node update, if one is configured.
     fn around(&self, _cluster: &ClusterName, _when: AroundNode) -> Option<Run> {
         None
-    }
-
-    /// The maximum number of instances of one type for which the cluster may hold capacity reservations at once.
-    fn reserved_places(&self, _cluster: &ClusterName) -> u32 {
-        RESERVED_PLACES
-    }
-
-    /// Whether the cluster's nodes may be updated in place if they belong to an Auto Scaling group.
-    fn group_access(&self, _cluster: &ClusterName) -> GroupAccess {
-        GroupAccess::Refuse
     }
 
     /// The client through which the write probe writes to the cluster, as an application would. `None` means that the
@@ -198,7 +186,7 @@ pub trait Commands: Send + Sync {
 }
 
 /// The [`Commands`] of a worker that has none configured.
-pub(super) struct NoCommands;
+pub struct NoCommands;
 
 #[async_trait]
 impl Commands for NoCommands {

@@ -63,7 +63,7 @@ use crate::scope::Scope;
 use crate::update::observed::Policy;
 
 pub use cluster_poller::ClusterPoller;
-pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unknown_command};
+pub use commands::{AroundNode, Commands, Job, NoCommands, RunResult, Terms, unknown as unknown_command};
 pub use discovery::{StartPoint, advance_checkpoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;

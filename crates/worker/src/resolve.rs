@@ -8,7 +8,7 @@ use crate::update::event::{HookNames, RestartKind};
 /// Looks up the spec's command in the configuration. The result says what the command restarts, or why the command is
 /// not allowed.
 pub fn resolve_spec(spec: &Spec, cluster: &ClusterName, commands: &dyn Commands) -> ResolvedSpec {
-    let resolved = ResolvedSpec::from(spec.clone()).with_group_access(commands.group_access(cluster));
+    let resolved = ResolvedSpec::from(spec.clone());
     let Operation::Run(run) = &spec.operation else { return resolved };
 
     let disruption = commands.terms(cluster, run).map(|terms| match terms.recorded().restart {

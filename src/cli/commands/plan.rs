@@ -118,13 +118,12 @@ pub(crate) struct PlanContext<'a> {
 pub(crate) async fn show(
     args: &PlanArgs,
     PlanContext { target, typed, commands, standing_worker }: PlanContext<'_>,
-    mut submission: Submission,
+    submission: Submission,
     log: &dyn EventLog,
     permissions: impl Future<Output = Option<Reason>>,
     first_writes: impl Future<Output = Vec<String>>,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
-    commands.narrow_waivers(&mut submission);
     let request = &submission.request;
     let spec = &request.spec;
     let verbose = args.verbose;

@@ -103,9 +103,8 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     polls: &ClusterPolls<'_>,
 ) -> Result<Exit, Failure> {
     let ClusterPolls { config, clients, clock } = *polls;
-    let mut submission = args.operation.request(&args.request, config)?;
+    let submission = args.operation.request(&args.request, config)?;
     let commands = KnownCommands::of_client(config);
-    commands.narrow_waivers(&mut submission);
     refuse_if_invalid(&submission, &commands, log, clock).await?;
 
     let cluster = submission.request.cluster.clone();

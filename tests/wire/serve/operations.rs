@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::*;
+use esdb_rollout_rig::with_group_access;
 
 /// The node that is updated first.
 const FIRST_NODE: &str = "esdb-4";
@@ -59,10 +60,6 @@ impl Commands for Scripts {
             AroundNode::AfterNode if self.before_node.is_some() => Some(Run::of("undrain")),
             _ => None,
         }
-    }
-
-    fn group_access(&self, _: &ClusterName) -> GroupAccess {
-        GroupAccess::Suspend
     }
 
     async fn run(&self, job: Job) -> RunResult {
@@ -116,7 +113,7 @@ impl Running {
             sleep(Duration::from_millis(100)).await;
         }
 
-        let (worker, served) = Served::start(rig.worker(0), Some(TOKENS));
+        let (worker, served) = Served::start(with_group_access(rig.worker(0), GroupAccess::Suspend), Some(TOKENS));
         let inbox = Arc::new(Inbox::default());
         let on = Occasion::ALL.into();
         let receiver = inbox.clone();

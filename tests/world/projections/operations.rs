@@ -16,6 +16,7 @@ use esdb_rollout::update::event::{
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms};
 use esdb_rollout_core::update::event::OnRestartTimeout;
+use esdb_rollout_rig::with_group_access;
 use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -58,10 +59,6 @@ impl Commands for Scripts {
             _ => "alarm",
         };
         self.has_hooks.then(|| Run::of(hook))
-    }
-
-    fn group_access(&self, _: &ClusterName) -> GroupAccess {
-        GroupAccess::Suspend
     }
 
     async fn run(&self, job: Job) -> RunResult {
@@ -121,7 +118,11 @@ pub async fn generate(name: &str) -> Vec<Record> {
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
     let scripts = Scripts { world: rig.world.clone(), has_hooks: name == "command-with-hooks", polls: 0.into() };
     let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
-    let worker = tokio::spawn(rig.worker(0).run_with(Arc::new(scripts), StartPoint::CheckpointOrBeginning, stopped));
+    let worker = tokio::spawn(with_group_access(rig.worker(0), GroupAccess::Suspend).run_with(
+        Arc::new(scripts),
+        StartPoint::CheckpointOrBeginning,
+        stopped,
+    ));
 
     // Intervene while it runs.
     match name {

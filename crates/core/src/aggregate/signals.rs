@@ -148,8 +148,6 @@ pub struct WorkerSetup {
     pub command: Option<Result<CommandTerms, Reason>>,
     /// Each configured hook, and its time limit.
     pub hooks: BTreeMap<Hook, (Run, Duration)>,
-    /// How many reservations of one type may exist at a time.
-    pub max_reservations: u32,
     /// Identifies the machine that this worker runs on.
     pub machine: String,
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::action::CallOutcome;
+use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Incarnation, InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::inspection::{Asked, Ec2Answer, Inspection, Unanswered};
 use crate::domain::instance::{Instance, InstanceState, TypeInfo};
@@ -141,6 +142,10 @@ pub struct Policy {
     pub first_answer_timeout: Duration,
     /// Whether to write a fencing tag on the current node's instance, and to respect other updates' tags.
     pub fence: bool,
+    /// Whether members of Auto Scaling groups may be updated in place.
+    pub group_access: GroupAccess,
+    /// The maximum number of instances of one type for which capacity may be reserved at once.
+    pub max_reserved_places: u32,
 }
 
 /// The reason why the last describe call did not return all planned instances.

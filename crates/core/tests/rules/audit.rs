@@ -39,6 +39,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use esdb_rollout_core::aggregate::ResolvedSpec;
+use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::Reservation;
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, View};
 use esdb_rollout_core::domain::ids::{
@@ -101,6 +102,7 @@ impl NodeStatus {
 /// All inputs of a decision or an audit.
 #[derive(Clone)]
 struct Scenario {
+    max_reserved_places: u32,
     /// The type and data of each event. The index is the revision.
     events: Vec<(&'static str, Value)>,
     /// The replica is last.
@@ -207,6 +209,7 @@ fn valid() -> Scenario {
 
     let states = [NodeState::Follower, NodeState::Leader, NodeState::Follower, NodeState::ReadOnlyReplica];
     Scenario {
+        max_reserved_places: 1,
         events,
         nodes: states.map(NodeStatus::up_to_date).into(),
         priority: 0,
@@ -429,6 +432,8 @@ impl Scenario {
                 max_replication_delay: Duration::from_secs(5),
                 first_answer_timeout: Duration::from_secs(8),
                 fence: self.fence,
+                group_access: GroupAccess::Suspend,
+                max_reserved_places: self.max_reserved_places,
             },
             own_instance: self.own_instance.as_ref(),
             took_over_at: self.took_over_at,

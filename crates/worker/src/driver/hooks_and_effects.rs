@@ -62,7 +62,6 @@ impl Driver {
         }
 
         setup.machine = commands.machine().unwrap_or_else(|| self.worker.writer.worker.to_string());
-        setup.max_reservations = commands.reserved_places(&self.cluster);
         setup
     }
 

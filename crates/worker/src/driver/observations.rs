@@ -434,7 +434,7 @@ impl Observations {
         let spec = spec.clone();
         self.running_survey.spawn(async move {
             let survey = survey_planned(&handle, &left_to_do, spec.operation(), members).await;
-            let groups = survey_groups(&*handle.fleet, &spec, &survey).await;
+            let groups = survey_groups(&handle, &spec, &survey).await;
             (survey, groups)
         });
     }
@@ -508,7 +508,7 @@ impl Observations {
 
         let previous = self.survey.take().map(|(_, previous)| previous);
         let survey = survey.or_before(previous);
-        let groups = survey_groups(&*handle.fleet, spec, &survey).await;
+        let groups = survey_groups(handle, spec, &survey).await;
         self.store_survey(survey, groups, clock.now());
     }
 

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::ports::EventLog;
 use esdb_rollout_core::update::action::Call;
@@ -51,10 +50,6 @@ impl Commands for FaultyPorts {
             AroundNode::WhileOut => WHILE_OUT,
         };
         self.hook(name).map(|_| Run::of(name))
-    }
-
-    fn group_access(&self, _: &ClusterName) -> GroupAccess {
-        self.shared.group_access
     }
 
     fn client(&self, _: &ClusterName) -> Option<Arc<dyn EventLog>> {

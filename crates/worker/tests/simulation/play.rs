@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use esdb_rollout_core::codec::Writer;
+use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
 use esdb_rollout_core::domain::instance::{ACCEPTS_TAG, FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
@@ -1235,6 +1236,8 @@ impl WorkerSetup {
                 max_replication_delay: Duration::from_secs(5),
                 first_answer_timeout: s.first_answer_timeout,
                 fence: true,
+                group_access: ports.shared.group_access,
+                max_reserved_places: RESERVED_PLACES,
             },
             admin: ports.clone(),
             fleet: ports.clone(),

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::codec::Writer;
+use esdb_rollout_core::domain::auto_scaling::GroupAccess;
+use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, Revision, StreamName, WorkerName};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
@@ -72,6 +74,8 @@ pub async fn run(shared: Arc<Shared>, seed: u64) {
             max_replication_delay: Duration::from_secs(5),
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
             fence: true,
+            group_access: GroupAccess::Refuse,
+            max_reserved_places: RESERVED_PLACES,
         },
         admin: Arc::new(Network {
             own: copy.cluster_admin(),

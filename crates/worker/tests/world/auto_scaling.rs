@@ -14,10 +14,10 @@ use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, CheckWaived, RetryRequested, RollbackRequested};
 use esdb_rollout_core::update::plan::Waiver;
-use esdb_rollout_rig::access::Access;
+use esdb_rollout_rig::with_group_access;
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::world::{GroupSettings, World};
-use esdb_rollout_worker::{Neighbours, Stop, preview, resolve_spec};
+use esdb_rollout_worker::{Neighbours, Stop, preview};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -93,7 +93,7 @@ impl Resize {
             rig.append(waiver.into(), 99).await;
         }
 
-        let (_, _stop) = rig.spawn_with(rig.worker(0), Arc::new(Access(access)));
+        let (_, _stop) = rig.spawn_worker(with_group_access(rig.worker(0), access));
         Self { rig, _stop }
     }
 
@@ -483,10 +483,10 @@ async fn the_plan_reports_each_problem_of_a_group() {
             change(w);
         });
 
-        let spec = resolve_spec(&Spec::default(), &"prod".into(), &Access(access));
+        let spec = Spec::default().into();
         let waiver =
             Waiver { revision: Revision(1), check: waived.into(), node: None, until: None, by: None, why: None };
-        let handle = rig.worker(0).clusters[&"prod".into()].clone();
+        let handle = with_group_access(rig.worker(0), access).clusters[&"prod".into()].clone();
         let request = serde_json::from_value(request()).unwrap();
         let assessment =
             preview(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[waiver]).await.assessment;

@@ -13,7 +13,7 @@ use esdb_rollout_core::ports::{
     AppendError, Appended, Clock, Done, EventLog, Expected, Fleet, FleetError, LocalRead, NewEvent,
 };
 use esdb_rollout_core::update::event::UpdateRequested;
-use esdb_rollout_rig::access::Access;
+use esdb_rollout_rig::with_group_access;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use tokio::time::sleep;
 
@@ -227,7 +227,7 @@ async fn no_group_is_resumed_on_status_checks_from_before_a_short_suspend() {
         let worker = Rig { fleet: machine.clone(), clock: machine.clone(), ..rig.share() }.worker(0);
 
         rig.append(UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request("m6i.xlarge") }.into(), 1).await;
-        let (worker, _stop) = rig.spawn_with(worker, Arc::new(Access(GroupAccess::Suspend)));
+        let (worker, _stop) = rig.spawn_worker(with_group_access(worker, GroupAccess::Suspend));
         rig.until("NodeUpdated", 1).await;
         sleep(Duration::from_secs(180)).await;
 

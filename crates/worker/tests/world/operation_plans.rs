@@ -17,6 +17,7 @@ use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, Event, Rea
 use esdb_rollout_core::update::plan::Assessment;
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_core::update::task::Run;
+use esdb_rollout_rig::with_group_access;
 use esdb_rollout_rig::{Rig, Snapshot, put_spec, quick_world};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{
@@ -150,8 +151,9 @@ async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
     }
 
     // A scavenge does not read the group, also if the configuration allows its members.
-    let in_group = ResolvedSpec::from(Spec::new(scavenge())).with_group_access(GroupAccess::Suspend);
-    let checks = assess(&rig, &in_group, json!({})).await.checks;
+    let request = serde_json::from_value(request_data(&Spec::new(scavenge()), json!({}))).unwrap();
+    let handle = with_group_access(rig.worker(1), GroupAccess::Suspend).clusters[&"prod".into()].clone();
+    let checks = rig.preview(&handle, &request, &[]).await.assessment.checks;
     let of_replica = checks.iter().find(|c| c.code == "recoveryStopUnsafe" && c.node == Some("esdb-4".into()));
     assert!(of_replica.unwrap().found.ends_with("asg, which this operation does not suspend"), "{of_replica:?}");
     assert!(!checks.iter().any(|c| c.found.contains("not queried")), "{checks:?}");

@@ -15,9 +15,9 @@ use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{ClusterAdmin, Done, Expected, Fleet, FleetError, NewEvent, NodeError, Wanted};
 use esdb_rollout_core::update::event::UpdateRequested;
 use esdb_rollout_core::update::limits::ACT_WINDOW;
-use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::tap::{Away, tapped};
 use esdb_rollout_rig::{Rig, put_spec, quick_world, request};
+use esdb_rollout_worker::NoCommands;
 use esdb_rollout_worker::session::{Heartbeats, Options, Runner, Session};
 use esdb_rollout_worker::{Commands, read_history, survey_members};
 use serde_json::json;
@@ -102,7 +102,7 @@ async fn an_interrupted_command_does_not_exit_while_ec2_omits_its_stopped_node()
         let isolated = tapped(&Rig { fleet, ..rig.share() }, Arc::new(Away(AtomicBool::new(true))));
         let clusters = isolated.worker(1).clusters;
         let (cluster, handle) = clusters.first_key_value().unwrap();
-        let commands: Arc<dyn Commands> = Arc::new(Access(Default::default()));
+        let commands: Arc<dyn Commands> = Arc::new(NoCommands);
         let new_worker = Box::new(|| (isolated.worker(1), commands.clone()));
         let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
 

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::aggregate::Update;
 use esdb_rollout_core::codec::{decode, written_at};
+use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::scavenge::Scavenged;
@@ -22,6 +23,7 @@ use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_core::update::event::{ResumeRequested, RetryRequested};
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
+use esdb_rollout_rig::with_group_access;
 use esdb_rollout_rig::{Rig, lines};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{StartPoint, Stop, read_all};
@@ -241,7 +243,12 @@ async fn assert_finished(name: &str, events: &[StoredEvent], cut: usize, effect:
     }
 
     let (_stop, stopped) = watch::channel(Stop::No);
-    let worker = tokio::spawn(rig.worker(9).run_with(scripts.clone(), StartPoint::CheckpointOrBeginning, stopped));
+    let access = if rig.world.with(|w| w.groups().is_empty()) { GroupAccess::Refuse } else { GroupAccess::Suspend };
+    let worker = tokio::spawn(with_group_access(rig.worker(9), access).run_with(
+        scripts.clone(),
+        StartPoint::CheckpointOrBeginning,
+        stopped,
+    ));
     let has_canary = WITH_CANARY.contains(&name);
     let operator = if has_canary { Some(tokio::spawn(retry_lost_elections(rig.share()))) } else { None };
     let (history, state) = rig.ended(LIMIT).await;

@@ -152,12 +152,11 @@ struct Apply<'a> {
 impl Apply<'_> {
     async fn perform(&self, task: Task) -> Result<Exit, Failure> {
         let read_unfinished = || unfinished_update(self.foreground.log(), self.foreground.clock(), &self.cluster);
-        let mut submission = match task {
+        let submission = match task {
             Task::Request(submission) => *submission,
             Task::Continue(tracked) => return self.resume(*tracked).await,
             Task::Recover(_) => return self.recover(read_unfinished().await?).await,
         };
-        self.foreground.known_commands.narrow_waivers(&mut submission);
 
         let unfinished = read_unfinished().await?;
         if let Some(old) = &unfinished

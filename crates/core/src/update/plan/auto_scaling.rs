@@ -18,7 +18,7 @@ pub(crate) const LEAVING_REMEDY: &str = "wait until the member is InService or h
     --health-status Healthy --instance-id ID`";
 
 fn is_allowed(input: &CheckInput<'_>) -> bool {
-    input.spec.group_access() != GroupAccess::Refuse
+    input.observed.policy.group_access != GroupAccess::Refuse
 }
 
 /// The names of the groups that have a node to update.
@@ -101,7 +101,7 @@ pub(super) fn not_suspended(input: &CheckInput<'_>) -> Finding {
 
         let found =
             format!("{} would replace a member that is down: {} not suspended", group.name, active.join(" and "));
-        match input.spec.group_access() {
+        match input.observed.policy.group_access {
             GroupAccess::Suspend => Finding::passed("the worker suspends it".into()),
             GroupAccess::ReadOnly => Finding::failed(found),
             // Only a warning, because `autoScalingGroup` already refuses this plan. A waiver of that check must remain
@@ -119,7 +119,7 @@ pub(super) fn suspend_commands(input: &CheckInput<'_>) -> String {
 }
 
 pub(super) fn suspension(input: &CheckInput<'_>) -> Finding {
-    if input.spec.group_access() != GroupAccess::Suspend {
+    if input.observed.policy.group_access != GroupAccess::Suspend {
         return Finding::NOT_APPLICABLE;
     }
     each_group(input, |group, _| {

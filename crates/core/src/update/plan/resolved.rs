@@ -3,7 +3,7 @@
 use super::catalogue::failed_check;
 use super::digest;
 use super::request::check_request;
-use crate::domain::auto_scaling::{GroupAccess, GroupSurvey};
+use crate::domain::auto_scaling::GroupSurvey;
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::environment::Environment;
 use crate::domain::inspection::Asked;
@@ -31,8 +31,7 @@ pub struct ResolvedSpec {
     spec: Spec,
     /// The disruption that the command declares, or why it is not allowed. `None` if it was not looked up.
     command: Option<Result<Disruption, Reason>>,
-    group_access: GroupAccess,
-    /// The survey of the Auto Scaling groups. It is kept here because the released `Survey` cannot grow.
+    /// The survey of the Auto Scaling groups.
     group_survey: GroupSurvey,
     /// The unreviewed data losses and doubts of the cluster's earlier updates, once the read has been attempted.
     data_losses: Option<Asked<Unreviewed>>,
@@ -52,17 +51,6 @@ impl ResolvedSpec {
     #[must_use]
     pub fn with_command(self, command: Result<Disruption, Reason>) -> Self {
         Self { command: Some(command), ..self }
-    }
-
-    /// Sets the cluster's `auto_scaling_groups` setting, which determines how members of groups may be updated.
-    #[must_use]
-    pub fn with_group_access(self, group_access: GroupAccess) -> Self {
-        Self { group_access, ..self }
-    }
-
-    /// What the cluster's configuration allows for members of Auto Scaling groups.
-    pub fn group_access(&self) -> GroupAccess {
-        self.group_access
     }
 
     /// Sets the input of the preflight checks of Auto Scaling groups.

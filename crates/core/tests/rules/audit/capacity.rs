@@ -58,10 +58,10 @@ fn a_throttled_request_is_repeated_after_five_seconds_and_a_refused_one_after_a_
 #[test]
 fn a_consumed_reservation_is_followed_by_another_only_below_the_configured_maximum() {
     let mut case = with_a_consumed_reservation();
-    case.signals.setup.max_reservations = 2;
+    case.scenario.max_reserved_places = 2;
     assert_eq!(case.next(), "CapacityRequested");
 
-    case.signals.setup.max_reservations = 1;
+    case.scenario.max_reserved_places = 1;
     assert_eq!(case.next(), "StepDelayed capacityNotHeld");
 }
 

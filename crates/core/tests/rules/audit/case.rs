@@ -2,7 +2,7 @@
 
 use esdb_rollout_core::aggregate::{AcceptedCalls, CommandReport, Decision, Inputs, ResolvedSpec, Signals, Update};
 use esdb_rollout_core::codec::decode;
-use esdb_rollout_core::domain::auto_scaling::{Group, GroupAccess, REPLACING_PROCESSES};
+use esdb_rollout_core::domain::auto_scaling::{Group, REPLACING_PROCESSES};
 use esdb_rollout_core::domain::environment::Environment;
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::quorum::Voters;
@@ -138,7 +138,7 @@ impl Case {
     pub(super) fn require_capacity(&mut self) {
         let strategy = "Ec2InstanceTypeUpdateWithCapacity";
         self.request(json!({ "cluster": "prod", "targetInstanceType": "a.new", "strategy": strategy }));
-        self.signals.setup.max_reservations = 1;
+        self.scenario.max_reserved_places = 1;
         self.signals.reservations.observe(NOW, NOW, Ok(vec![]));
     }
 
@@ -196,7 +196,7 @@ impl Case {
         evaluate: impl FnOnce(&Update, &Inputs<'_>) -> T,
     ) -> T {
         let update = self.fold();
-        self.signals.setup.spec = ResolvedSpec::from(update.spec().clone()).with_group_access(GroupAccess::Suspend);
+        self.signals.setup.spec = ResolvedSpec::from(update.spec().clone());
         self.signals.setup.spec.set_environment(self.environment.clone());
 
         let scenario = &self.scenario;

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::update::event::{UpdateRequested, Window};
 use esdb_rollout_rig::tap::{Away, tapped};
+use esdb_rollout_rig::with_group_access;
 
 use super::*;
 
@@ -240,17 +241,17 @@ async fn a_worker_without_the_event_store_does_not_suspend_a_group_after_another
     let rig = cluster(|_| ());
     let store_away = Arc::new(Away::default());
     let isolated = tapped(&rig, store_away.clone());
-    let access = Arc::new(Access(GroupAccess::Suspend));
+    let access = GroupAccess::Suspend;
 
     let nodes = Some(vec!["esdb-4".into()]);
     rig.append(UpdateRequested { nodes, ..esdb_rollout_rig::request("m6i.xlarge") }.into(), 1).await;
-    let _first = isolated.spawn_with(isolated.worker(0), access.clone());
+    let _first = isolated.spawn_worker(with_group_access(isolated.worker(0), access));
     rig.until("InstanceStarted", 1).await;
     store_away.0.store(true, Ordering::SeqCst);
 
     let mut other = rig.worker(1);
     other.writer.worker = "w2".into();
-    let _second = rig.spawn_with(other, access);
+    let _second = rig.spawn_worker(with_group_access(other, access));
     let stream = rig.until_end(10 * MINUTE).await.assert_completed();
     sleep(MINUTE).await;
 

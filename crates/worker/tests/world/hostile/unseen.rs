@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::domain::auto_scaling::GroupAccess;
+use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::ids::{Incarnation, InstanceId, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
@@ -55,6 +57,8 @@ pub fn look(history: &History, reported: Option<InstanceState>, now: Moment) {
             max_replication_delay: Duration::from_secs(5),
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
             fence: true,
+            group_access: GroupAccess::Refuse,
+            max_reserved_places: RESERVED_PLACES,
         },
         own_instance: None,
         took_over_at: None,

@@ -4,7 +4,7 @@ use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::auto_scaling::{AttachedVolume, GroupAccess, LaunchSource};
 use esdb_rollout_core::domain::capacity::{ReservationInspection, WantedPlace};
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_rig::access::Access;
+use esdb_rollout_worker::NoCommands;
 use esdb_rollout_worker::{Neighbours, preview, resolve_spec};
 
 use super::*;
@@ -121,7 +121,8 @@ async fn assess_in_a_group(spec: &Spec, request: UpdateRequested, alter: fn(&mut
     let mut handle = rig.worker(0).clusters[&"prod".into()].clone();
     alter(&mut handle);
 
-    let spec = resolve_spec(spec, &"prod".into(), &Access(GroupAccess::Suspend));
+    handle.policy.group_access = GroupAccess::Suspend;
+    let spec = resolve_spec(spec, &"prod".into(), &NoCommands);
     preview(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await.assessment
 }
 

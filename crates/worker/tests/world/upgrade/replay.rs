@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::codec::{encode_admission, written_at};
-use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::tag_of;
 use esdb_rollout_core::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName, UpdateId};
 use esdb_rollout_core::domain::instance::FENCE_TAG;
@@ -83,10 +82,6 @@ impl Commands for Scripts {
             _ => "alarm",
         };
         self.has_hooks.then(|| Run::of(hook))
-    }
-
-    fn group_access(&self, _: &ClusterName) -> GroupAccess {
-        if self.world.with(|w| w.groups().is_empty()) { GroupAccess::Refuse } else { GroupAccess::Suspend }
     }
 
     async fn run(&self, job: Job) -> RunResult {

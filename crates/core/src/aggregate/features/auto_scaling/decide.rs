@@ -32,7 +32,7 @@ impl DecisionContext<'_> {
     /// names any group, every worker must protect the nodes, even a worker whose configuration refuses members of
     /// groups.
     pub(super) fn group_of(&self, node: &NodeName) -> Option<&str> {
-        let is_allowed = self.signals.setup.spec.group_access() != GroupAccess::Refuse;
+        let is_allowed = self.observed.policy.group_access != GroupAccess::Refuse;
         if !is_allowed && self.update.groups.by_name.is_empty() {
             return None;
         }

@@ -66,7 +66,7 @@ impl DecisionContext<'_> {
     }
 
     pub(super) fn may_suspend(&self) -> bool {
-        self.signals.setup.spec.group_access() == GroupAccess::Suspend
+        self.observed.policy.group_access == GroupAccess::Suspend
     }
 
     /// The gate before a node is selected.

@@ -339,7 +339,7 @@ impl DecisionContext<'_> {
             }
         }
 
-        let max = self.signals.setup.max_reservations;
+        let max = self.observed.policy.max_reserved_places;
         if self.reservations_of(wanted) >= max {
             return Availability::Unavailable(format!(
                 "running instances consume all {max} reservations that are allowed"
