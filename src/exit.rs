@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use crate::foreground::Ending;
-use crate::update::state::State;
+use crate::lifecycle::state::State;
 
 /// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -104,8 +104,8 @@ impl From<Exit> for ExitCode {
 mod tests {
     use super::*;
     use crate::domain::ids::NodeName;
-    use crate::update::event::*;
-    use crate::update::state::{AwaitedApproval, End, ForeignChange};
+    use crate::event::*;
+    use crate::lifecycle::state::{AwaitedApproval, End, ForeignChange};
 
     fn ended(end: End) -> State {
         State { end: Some(end), ..State::default() }

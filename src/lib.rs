@@ -8,8 +8,8 @@ compile_error!(
     "esdb-rollout runs on Linux and macOS. On Windows, install it in WSL: https://learn.microsoft.com/windows/wsl/install"
 );
 
-use esdb_rollout_core::{aggregate, foreground};
-pub use esdb_rollout_core::{codec, domain, lease, ports, update};
+use esdb_rollout_core::foreground;
+pub use esdb_rollout_core::{codec, domain, event, lease, lifecycle, plan, ports, update};
 #[cfg(feature = "ec2")]
 pub use esdb_rollout_ec2 as ec2;
 pub use esdb_rollout_esdb as esdb;

@@ -26,9 +26,8 @@ use crate::config::secrets::Secrets;
 use crate::config::{Cluster, Config};
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
+use crate::event::{OnRestartTimeout, Reason, Run};
 use crate::ports::EventLog;
-use crate::update::event::{OnRestartTimeout, Reason};
-use crate::update::task::Run;
 use crate::views::plain;
 use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 
@@ -203,7 +202,7 @@ mod tests {
 
     use super::*;
     use crate::domain::ids::UpdateId;
-    use crate::update::event::Role;
+    use crate::event::Role;
 
     fn configured(script: &str, seconds: u64) -> Configured {
         let command = ConfiguredCommand {

@@ -4,8 +4,8 @@ use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog};
-use crate::update::state::State;
 use crate::views::why::{Why, awaiting_predecessor, why};
 use crate::worker::{is_deleted, read_all, read_recent_admissions};
 

@@ -10,8 +10,8 @@ use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
 use crate::codec::{command_metadata, encode_command};
 use crate::domain::ids::{Revision, StreamName, UpdateId};
+use crate::event::Event;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent};
-use crate::update::event::Event;
 use crate::views::update_state::UpdateState;
 use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED, reserve};
 

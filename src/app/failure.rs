@@ -20,7 +20,7 @@ pub enum Failure {
     BrokenPipe,
 }
 
-/// An innermost cause whose remedy is a value of its own. [`Failure`] is released, so it cannot have such a field.
+/// An innermost cause whose remedy is a value of its own.
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}; {remedy}")]
 struct WithRemedy {

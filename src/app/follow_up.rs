@@ -1,9 +1,5 @@
 //! Resolves `rollback` and `retry` against the event store, and words their refusals.
 
-use crate::aggregate::Update;
-use crate::aggregate::follow_up::{
-    self, Candidates, FollowUp, Instruction, KeptNodes, Meaning, Recent, RecentUpdate, Refusal, Resolution, Verb,
-};
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
@@ -11,9 +7,13 @@ use crate::app::tracked::Tracked;
 use crate::app::trust::Trust;
 use crate::app::{Warn, kept_nodes, recent_updates};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
+use crate::event::{CancelRequested, Event};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{CancelRequested, Event};
+use crate::update::Update;
+use crate::update::follow_up::{
+    self, Candidates, FollowUp, Instruction, KeptNodes, Meaning, Recent, RecentUpdate, Refusal, Resolution, Verb,
+};
 use crate::views::operation::cannot_roll_back;
 use crate::views::why::when_it_ends;
 

@@ -3,14 +3,14 @@
 //!
 //! Two refusals bind every machine: a busy cluster, and what `start` refuses for a request that is planned later.
 
-use crate::aggregate::follow_up::FollowUp;
 use crate::app::supersede::{is_lasting, is_planned_later};
 use crate::app::tracked::Tracked;
 use crate::domain::reason;
 use crate::domain::reason::AUTO_SCALING_GROUP;
+use crate::event::Reason;
+use crate::plan::{Theme, find};
 use crate::ports::Clock;
-use crate::update::event::Reason;
-use crate::update::plan::{Theme, find};
+use crate::update::follow_up::FollowUp;
 use crate::views::plan::PlanView;
 
 /// Each variant has the refusals that lead to it.
@@ -147,8 +147,8 @@ mod tests {
 
     use super::*;
     use crate::domain::ids::UpdateId;
+    use crate::plan::Assessment;
     use crate::ports::SystemClock;
-    use crate::update::plan::Assessment;
 
     /// Judges a plan with one refusal. With `replaces`, the follow-up withdraws and supersedes the unfinished update.
     fn outlook(code: &str, replaces: bool, is_alone: bool, voters: Option<u32>) -> &'static str {

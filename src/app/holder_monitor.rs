@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::domain::time::Moment;
+use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog};
-use crate::update::state::State;
 use crate::views::hearing::Hearing;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::listen;
 
 /// The current holder's heartbeats, and when they were last read.
@@ -15,13 +15,19 @@ pub(crate) struct HolderMonitor(Option<(Hearing, Moment)>);
 
 impl HolderMonitor {
     /// Returns the holder's health. The same holder's heartbeat is read at most once per `interval`.
-    pub async fn poll(&mut self, log: &dyn EventLog, clock: &dyn Clock, state: &State, interval: Duration) -> Heard {
+    pub async fn poll(
+        &mut self,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+        state: &State,
+        interval: Duration,
+    ) -> LiveObservations {
         let now = clock.now();
         let holder = match &state.holder {
             Some(holder) if state.end.is_none() => holder,
             Some(_) | None => {
                 self.0 = None;
-                return Heard::default();
+                return LiveObservations::default();
             }
         };
         if self.0.as_ref().is_some_and(|(hearing, _)| hearing.incarnation() != holder.incarnation) {

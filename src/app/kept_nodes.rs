@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::aggregate::follow_up::{KeptNodes, Recent};
 use crate::app::failure::Failure;
 use crate::app::recent_updates::admitted;
 use crate::app::tracked::Tracked;
 use crate::ports::{Clock, EventLog};
+use crate::update::follow_up::{KeptNodes, Recent};
 use crate::views::plain;
 
 /// Reads what an update has left, if it is a rollback that has ended.

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use crate::aggregate::Operation;
 use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::tracked::Tracked;
@@ -10,9 +9,9 @@ use crate::app::unfinished::{Replacement, is_same_request, only_needs_to_end, un
 use crate::app::validation::KnownCommands;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
+use crate::event::{Operation, Reason};
+use crate::plan::{Waiver, waiver_refusal};
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::event::Reason;
-use crate::update::plan::{Waiver, waiver_refusal};
 use crate::views::plan::{PlanView, PlannedFreeze};
 use crate::worker::{ClusterHandle, Neighbours, frozen, preview};
 
@@ -40,7 +39,7 @@ pub(crate) async fn make_plan(
 /// Builds the plan that `rollback` and `retry` show.
 #[cfg(feature = "esdb")]
 pub(crate) async fn plan_follow_up(
-    follow_up: &crate::aggregate::follow_up::FollowUp,
+    follow_up: &crate::update::follow_up::FollowUp,
     commands: &KnownCommands,
     target: PlanTarget<'_>,
     log: &dyn EventLog,
@@ -157,9 +156,8 @@ mod tests {
 
     use super::*;
     use crate::domain::ids::ClusterName;
+    use crate::event::{Run, UpdateRequested};
     use crate::ports::{Expected, NewEvent};
-    use crate::update::event::UpdateRequested;
-    use crate::update::task::Run;
     use crate::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms};
 
     struct FailingCommands;

@@ -12,11 +12,11 @@ use crate::config::{Config, DEFAULT_MAX_CONCURRENT};
 use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
+use crate::event::Number;
+use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Number;
-use crate::update::state::State;
 use crate::views::notice::Notice;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::views::update_notices::behind;
 use crate::views::why::Why;
 use crate::worker::Queue;
@@ -196,7 +196,7 @@ impl QueuedUpdate<'_> {
 
 /// The text has no durations, so that it changes only with the queue.
 fn waits_for_room(first: &Tracked, count: usize, cause: &str, clock: &dyn Clock) -> Why {
-    let overview = first.account(&Heard::default(), clock).progress;
+    let overview = first.account(&LiveObservations::default(), clock).progress;
     let what = match &overview.cluster {
         Some(cluster) => format!(" of {cluster} ({}, {})", overview.what(), overview.state_with_rollback()),
         None => String::new(),
@@ -270,6 +270,6 @@ pub(crate) async fn updates_ahead(
     };
 
     ahead.retain(|other| other.state().request.is_some() && other.state().end.is_none());
-    let ahead = Vec::from_iter(ahead.iter().map(|other| other.account(&Heard::default(), clock).progress));
+    let ahead = Vec::from_iter(ahead.iter().map(|other| other.account(&LiveObservations::default(), clock).progress));
     behind(&ahead, concurrency_limit(config))
 }

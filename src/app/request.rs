@@ -7,9 +7,9 @@ use crate::app::names::cluster_or_only;
 use crate::codec::{ParsedRequest, read_meant};
 use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision};
-use crate::update::event::{CheckWaived, UpdateRequested};
-use crate::update::fields::{ARTICLE_NAMES, FIELDS, UnusedField};
-use crate::update::window::with_short_names;
+use crate::event::fields::{ARTICLE_NAMES, FIELDS, UnusedField};
+use crate::event::window::with_short_names;
+use crate::event::{CheckWaived, UpdateRequested};
 use crate::views::article;
 
 /// A preflight check to waive, for one node or for all.

@@ -8,8 +8,8 @@ use crate::app::tracked::concurrently;
 use crate::domain::disk::gigabytes;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::TypeInfo;
+use crate::lifecycle::observed::Survey;
 use crate::ports::ClusterAdmin;
-use crate::update::observed::Survey;
 use crate::views::plan::{PlanView, PlannedStep, Usage};
 use crate::views::screen::Screen;
 

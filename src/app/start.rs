@@ -12,9 +12,9 @@ use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::codec::{command_metadata, encode_command, event_data, put_members};
 use crate::domain::ids::{Address, UpdateId};
+use crate::event::{Event, Reason};
+use crate::lifecycle::state::{End, State};
 use crate::ports::{Clock, ClusterAdmin, EventLog, NewEvent, ReadError};
-use crate::update::event::{Event, Reason};
-use crate::update::state::{End, State};
 use crate::worker::first_gossip;
 
 /// Interval between polls for the worker's response.

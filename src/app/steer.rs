@@ -4,10 +4,10 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::aggregate::follow_up::{Instruction, Verb};
 use crate::domain::ids::{Revision, UpdateId};
-use crate::update::event::*;
-use crate::update::state::State;
+use crate::event::*;
+use crate::lifecycle::state::State;
+use crate::update::follow_up::{Instruction, Verb};
 
 /// An operator's command to an existing update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

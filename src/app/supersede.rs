@@ -7,9 +7,9 @@ use crate::app::request::Submission;
 use crate::app::validation::KnownCommands;
 use crate::domain::reason;
 use crate::domain::reason::AUTO_SCALING_GROUP;
+use crate::event::{Reason, UpdateRequested};
+use crate::plan::{Theme, Waiver, find};
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{Reason, UpdateRequested};
-use crate::update::plan::{Theme, Waiver, find};
 use crate::worker::{ClusterHandle, Neighbours, Preview, preview_within};
 
 /// Enough for one survey of a cluster in which a node hangs.

@@ -3,18 +3,18 @@
 use futures::{Stream, StreamExt};
 use jiff::tz::TimeZone;
 
-use crate::aggregate::History;
-use crate::aggregate::follow_up::RecentUpdate;
 use crate::app::Warn;
 use crate::app::failure::Failure;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::PlannedMember;
+use crate::event::window::{in_words, is_open, next_opening};
+use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::event::PlannedMember;
-use crate::update::state::State;
-use crate::update::window::{in_words, is_open, next_opening};
+use crate::update::History;
+use crate::update::follow_up::RecentUpdate;
 use crate::views::progress::Progress;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::views::update_state::UpdateState;
 use crate::worker::{is_deleted, read_update};
 
@@ -84,13 +84,13 @@ impl Tracked {
 
     /// The progress that the stream alone shows.
     pub fn progress(&self, clock: &dyn Clock) -> Progress {
-        self.account(&Heard::default(), clock).progress
+        self.account(&LiveObservations::default(), clock).progress
     }
 
     /// When the update starts, such as `Sat 2 Jan 02:00 (UTC), in 22 hours`, if it waits only for its start time or
     /// its first window.
     pub fn scheduled_start(&self, clock: &dyn Clock) -> Option<String> {
-        if self.account(&Heard::default(), clock).progress.state() != UpdateState::Scheduled {
+        if self.account(&LiveObservations::default(), clock).progress.state() != UpdateState::Scheduled {
             return None;
         }
 
@@ -105,17 +105,27 @@ impl Tracked {
     }
 
     /// Builds the current status. `heard` holds observations from outside the update's stream, such as heartbeats.
-    pub fn account(&self, heard: &Heard, clock: &dyn Clock) -> Account {
-        Account::in_history(self.update, &self.history, heard, clock.wall())
+    pub fn account(&self, heard: &LiveObservations, clock: &dyn Clock) -> UpdateStatus {
+        UpdateStatus::in_history(self.update, &self.history, heard, clock.wall())
     }
 
     /// Like [`Self::account`], with a poll of the cluster. The update must be the cluster's latest.
-    pub fn account_with(&self, heard: &Heard, poll: Option<&ClusterPoll>, clock: &dyn Clock) -> Account {
+    pub fn account_with(
+        &self,
+        heard: &LiveObservations,
+        poll: Option<&ClusterPoll>,
+        clock: &dyn Clock,
+    ) -> UpdateStatus {
         self.account(&heard.clone().with_poll(self.state(), poll), clock)
     }
 
     /// Like [`Self::account_with`], for an update that need not be the latest.
-    pub fn account_checked_by(&self, heard: &Heard, poll: Option<&ClusterPoll>, clock: &dyn Clock) -> Account {
+    pub fn account_checked_by(
+        &self,
+        heard: &LiveObservations,
+        poll: Option<&ClusterPoll>,
+        clock: &dyn Clock,
+    ) -> UpdateStatus {
         self.account(&heard.clone().with_later_poll(self.state(), poll), clock)
     }
 

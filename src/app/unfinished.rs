@@ -8,9 +8,9 @@ use crate::app::tracked::{Tracked, read_many};
 use crate::app::trust::Trust;
 use crate::app::waiting_requests::recent_updates;
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::UpdateRequested;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::UpdateRequested;
 use crate::views::quoted;
 use crate::worker::{heir, read_without_leader};
 

@@ -3,17 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::aggregate::{Operation, ResolvedSpec, Spec};
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
+use crate::event::{HookNames, Operation, Reason, Run, Spec};
+use crate::plan::{ResolvedSpec, waiver_refusal};
 use crate::ports::{Clock, EventLog};
 use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
-use crate::update::event::{HookNames, Reason};
-use crate::update::plan::waiver_refusal;
-use crate::update::task::Run;
 use crate::worker::session::Heartbeats;
 use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec, rollback_dropped};
 
@@ -216,8 +214,7 @@ mod tests {
                  [commands.patch]\ncommand = '{program}'\nrestarts = 'nothing'"
             );
             let commands = KnownCommands::of_client(&Config::parse("x.toml".as_ref(), &text).unwrap());
-            let mut spec = Spec::default();
-            spec.operation = Operation::Run(Run::of("patch"));
+            let spec = Spec { operation: Operation::Run(Run::of("patch")), ..Spec::default() };
             assert_eq!(commands.local_warnings(&spec, &"prod".into()).len(), usize::from(warns), "{text}");
         }
     }
@@ -228,8 +225,7 @@ mod tests {
             [(false, "patch", Some("patch.md")), (false, "tune", Some("run-a-command.md")), (true, "patch", None)]
         {
             let commands = KnownCommands::of_client(&Config { standing_worker, ..Config::default() });
-            let mut spec = Spec::default();
-            spec.operation = Operation::Run(Run::of(command));
+            let spec = Spec { operation: Operation::Run(Run::of(command)), ..Spec::default() };
             let warnings = commands.local_warnings(&spec, &"prod".into());
             assert_eq!(warnings.len(), usize::from(page.is_some()), "{warnings:?}");
             assert!(page.is_none_or(|page| warnings[0].contains(page)), "{warnings:?}");

@@ -18,12 +18,12 @@ use crate::codec::WorkerHeartbeat;
 use crate::codec::access::not_reserved;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
 use crate::domain::reason::Code;
+use crate::event::{Reason, UpdateRequested};
 use crate::foreground::LISTEN_FOR;
+use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom, StoredEvent};
-use crate::update::event::{Reason, UpdateRequested};
-use crate::update::state::State;
 use crate::views::notice::Notice;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::views::update_notices::queued;
 use crate::views::why::Why;
 use crate::worker::checkpoint;
@@ -313,8 +313,9 @@ pub(crate) async fn update_ahead(
 /// The notices about these unassigned requests, except those that were withdrawn.
 pub(crate) fn queued_notices(unassigned: &[Tracked], clock: &dyn Clock) -> Vec<Notice> {
     let waiting = unassigned.iter().filter(|request| request.state().cancelled.is_none());
-    let notice =
-        |request: &Tracked| queued(&request.account(&Heard::default(), clock).progress, &request.history, clock.wall());
+    let notice = |request: &Tracked| {
+        queued(&request.account(&LiveObservations::default(), clock).progress, &request.history, clock.wall())
+    };
     waiting.map(notice).collect()
 }
 

@@ -15,7 +15,7 @@ use crate::cli::output::print::note;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog};
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 
 /// The subcommands that take an update id.
 const COMMANDS_WITH_ID: [&str; 10] =
@@ -343,7 +343,7 @@ async fn read_each(
 
 /// Formats one candidate for the error about an ambiguous id.
 fn line(tracked: &Tracked, clock: &dyn Clock) -> String {
-    let progress = tracked.account(&Heard::default(), clock).progress;
+    let progress = tracked.account(&LiveObservations::default(), clock).progress;
     let cluster = progress.cluster.as_ref().map(ToString::to_string).unwrap_or_default();
     format!("  {}  {cluster}  {}  {}", tracked.update, progress.state_with_rollback(), progress.what())
 }

@@ -17,22 +17,22 @@ use uuid::Uuid;
 use super::commands::list;
 use super::output::display::live_screen;
 use super::output::terminal::Layout;
-use crate::aggregate::{CanarySpec, History, ResolvedSpec, Spec};
 use crate::codec::decode;
 use crate::domain::availability::{ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::time::Moment;
+use crate::event::{CanarySpec, Gate, Role, Spec, UpdatePlanned};
+use crate::plan::{Assessment, ForetoldStep, ResolvedSpec};
 use crate::ports::StoredEvent;
 use crate::report::NodeStatus;
-use crate::update::event::{Gate, Role, UpdatePlanned};
-use crate::update::plan::{Assessment, ForetoldStep};
+use crate::update::History;
 use crate::views::frame::Steps;
 use crate::views::hearing::Hearing;
 use crate::views::plan::PlanView;
 use crate::views::screen::{Form, Screen};
 use crate::views::timeline;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 
 const TERMINAL: Layout = Layout { width: 80, has_colour: false, has_short_ids: true };
 const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xb957_8998_5b6c_4d7e_8f90_a1b2_c3d4_e5f6));
@@ -91,11 +91,17 @@ fn history(events: &[Value]) -> History {
 }
 
 /// The status just after the last event. The nodes named `down` do not respond, and `leader` leads.
-fn account(events: &[Value], heard: Heard, leader: &str, down: &[&str]) -> Account {
+fn account(events: &[Value], heard: LiveObservations, leader: &str, down: &[&str]) -> UpdateStatus {
     account_at(&history(events), heard, leader, down, Duration::from_secs(2))
 }
 
-fn account_at(history: &History, heard: Heard, leader: &str, down: &[&str], after_last_event: Duration) -> Account {
+fn account_at(
+    history: &History,
+    heard: LiveObservations,
+    leader: &str,
+    down: &[&str],
+    after_last_event: Duration,
+) -> UpdateStatus {
     let mut poll = ClusterPoll::default();
     for member in &history.state().plan.as_ref().unwrap().members {
         let mut node = PolledNode::silent(member.address.clone());
@@ -114,20 +120,20 @@ fn account_at(history: &History, heard: Heard, leader: &str, down: &[&str], afte
     }
 
     let now = history.state().last_at.unwrap() + after_last_event;
-    Account::in_history(UPDATE, history, &heard.with_poll(history.state(), Some(&poll)), now)
+    UpdateStatus::in_history(UPDATE, history, &heard.with_poll(history.state(), Some(&poll)), now)
 }
 
-fn completed() -> Account {
-    account(&recorded(RESIZE), Heard::default(), "esdb-3", &[])
+fn completed() -> UpdateStatus {
+    account(&recorded(RESIZE), LiveObservations::default(), "esdb-3", &[])
 }
 
-fn interrupted() -> Account {
+fn interrupted() -> UpdateStatus {
     let events = with_pause(resize_until("NodeUpdated"), "apply", "interrupted by Ctrl-C (operator ada)");
-    account(&events, Heard::default().after_exit(), "esdb-2", &[])
+    account(&events, LiveObservations::default().after_exit(), "esdb-2", &[])
 }
 
 /// Its `apply` was killed 25 s ago, just after it had asked EC2 to stop esdb-4.
-fn killed() -> Account {
+fn killed() -> UpdateStatus {
     let mut events = resize_until("InstanceStopRequested");
     events[1]["data"]["worker"] = "laptop-apply-8540059f".into();
     let history = history(&events);
@@ -140,20 +146,20 @@ fn killed() -> Account {
     account_at(&history, hearing.heard(Moment(silence)), "esdb-2", &["esdb-4"], silence)
 }
 
-fn sold_out() -> Account {
-    account(&recorded("rolled-back"), Heard::default(), "esdb-2", &[])
+fn sold_out() -> UpdateStatus {
+    account(&recorded("rolled-back"), LiveObservations::default(), "esdb-2", &[])
 }
 
-fn status(account: &Account) -> String {
+fn status(account: &UpdateStatus) -> String {
     everyday(&status_screen(account))
 }
 
 /// The status for a user without a standing worker.
-fn status_screen(account: &Account) -> Screen {
+fn status_screen(account: &UpdateStatus) -> Screen {
     advising_resume(account.clone()).frame().screen(Steps::Shown)
 }
 
-fn advising_resume(mut account: Account) -> Account {
+fn advising_resume(mut account: UpdateStatus) -> UpdateStatus {
     account.advise_resume();
     account
 }
@@ -222,7 +228,7 @@ fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
 
         let text = plan.text(false);
         assert_eq!(text.contains("priority (-10)"), is_noted, "{text}");
-        assert_eq!(plan.verdict, "ready", "{text}");
+        assert_eq!(serde_json::json!(plan.verdict), "ready", "{text}");
         if is_noted && resized.is_empty() {
             insta::assert_snapshot!("plan_of_a_canary", TERMINAL.screen(&plan.short_screen(&Default::default())));
         }
@@ -249,17 +255,20 @@ fn the_status() {
     insta::assert_snapshot!("sold_out", status(&sold_out()));
 
     let pausing = with_pause(resize_until("InstanceStopRequested"), "ann", "lunch");
-    let pausing = account(&pausing, Heard::default(), "esdb-2", &["esdb-4"]);
+    let pausing = account(&pausing, LiveObservations::default(), "esdb-2", &["esdb-4"]);
     insta::assert_snapshot!("pausing", status(&pausing));
     assert!(pausing.to_string().contains("m6i.xlarge: pausing after"), "a pipe:\n{pausing}");
 
     insta::assert_snapshot!("killed", status(&killed()));
-    insta::assert_snapshot!("voter_down", status(&account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"])));
+    insta::assert_snapshot!(
+        "voter_down",
+        status(&account(&recorded(RESIZE), LiveObservations::default(), "esdb-3", &["esdb-1"]))
+    );
 }
 
 #[test]
 fn a_pipe_gets_the_present_roles_after_the_end_too() {
-    let text = account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"]).to_string();
+    let text = account(&recorded(RESIZE), LiveObservations::default(), "esdb-3", &["esdb-1"]).to_string();
     let second_cell = |node: &str| text.lines().rfind(|line| line.starts_with(node)).unwrap().split_whitespace().nth(1);
     let cells = ["NODE ", "esdb-1 ", "esdb-2 ", "esdb-3 "].map(|node| second_cell(node).unwrap());
     assert_eq!(cells, ["NOW", "DOWN", "Follower", "Leader"], "{text}");
@@ -280,7 +289,7 @@ fn a_takeover_is_mentioned_only_if_a_node_was_out_of_service() {
         takeover["metadata"]["at"] = json!(last_at + SignedDuration::from_secs(40));
         events.insert(next, takeover);
 
-        let account = account(&events, Heard::default(), "esdb-1", &[]);
+        let account = account(&events, LiveObservations::default(), "esdb-1", &[]);
         for text in [status(&account), account.to_string()] {
             let line = text.lines().find(|line| line.contains("without a worker"));
             let expected = is_mentioned.then_some("esdb-1 was out of service without a worker for up to 40s");
@@ -295,7 +304,7 @@ fn a_node_that_awaits_its_rollback_is_not_shown_as_done() {
     let at = events.last().unwrap()["metadata"]["at"].clone();
     events.push(json!({ "type": "RollbackRequested", "data": {}, "metadata": { "at": at } }));
 
-    let progress = account(&events, Heard::default(), "esdb-2", &[]).progress;
+    let progress = account(&events, LiveObservations::default(), "esdb-2", &[]).progress;
     let card = NodeStatus::of(&progress.nodes[0], &progress, &history(&events));
     assert_eq!(card.label.as_str(), "to roll back");
     assert_eq!(card.state.word(), "queued");
@@ -317,7 +326,7 @@ fn long_words_keep_the_history_a_table() {
 
 #[test]
 fn the_live_display_has_no_estimate_while_it_is_out_of_date() {
-    let running = account(&resize_until("NodeUpdated"), Heard::default(), "esdb-2", &[]);
+    let running = account(&resize_until("NodeUpdated"), LiveObservations::default(), "esdb-2", &[]);
     for silence in [None, Some("unreadable".to_owned())] {
         let shown = TERMINAL.screen(&live_screen(&running, silence.clone(), START));
         assert_eq!(shown.contains(" left"), silence.is_none(), "{shown}");
@@ -327,7 +336,7 @@ fn the_live_display_has_no_estimate_while_it_is_out_of_date() {
 #[test]
 fn the_pause_of_a_recovery_is_shown_as_recovering() {
     let events = with_pause(resize_until("InstanceStopped"), "apply", "recovery");
-    let mut recovering = account(&events, Heard::default(), "esdb-2", &["esdb-4"]);
+    let mut recovering = account(&events, LiveObservations::default(), "esdb-2", &["esdb-4"]);
     assert!(recovering.live_headline().contains(": pausing"));
 
     recovering.set_recovering();

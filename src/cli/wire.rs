@@ -23,10 +23,10 @@ use crate::domain::ids::{ClusterName, Incarnation, InstanceId};
 use crate::domain::quorum::Voters;
 use crate::ec2::{AwsConfig, CredentialsExpiry, Ec2Fleet, OwnMachine, own_machine};
 use crate::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, Projections, StoreConfig};
+use crate::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
+use crate::lifecycle::observed::Policy;
 use crate::notify::{Notifier, addressees};
 use crate::ports::{CallClass, ClusterAdmin, EventLog, Fleet, FleetError, SystemClock};
-use crate::update::limits::FIRST_ANSWER_TIMEOUT;
-use crate::update::observed::Policy;
 use crate::worker::{ClusterHandle, Neighbours, NodeMapping, Worker};
 
 /// A longer wait for the AWS credentials is reported.
@@ -118,7 +118,7 @@ pub(super) async fn build_worker(
     args: &WorkerArgs,
     clock: SystemClock,
 ) -> Result<(Worker, Fleets), Failure> {
-    let mut worker = worker_without_clusters(&config, args, clock)?;
+    let mut worker = worker_without_clusters(config, args, clock)?;
     let fleets = add_clusters(&mut worker, config, args.own_instance.clone(), |_| true).await?;
     Ok((worker, fleets))
 }

@@ -8,9 +8,6 @@ use super::commands::string_table;
 use super::{ConfigReader, Section};
 use crate::domain::ids::ClusterName;
 
-// The released name.
-pub use self::ReceiverConfig as Receiver;
-
 /// A type of notification that a channel can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Occasion {

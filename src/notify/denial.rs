@@ -9,7 +9,7 @@ use crate::app::access::check::test_append;
 use crate::domain::ids::StreamName;
 use crate::domain::time::Moment;
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 
 /// How long a denial must last before it is reported. A node that is starting denies access for a few seconds.
 const REPORTED_AFTER: Duration = Duration::from_secs(15);
@@ -68,9 +68,9 @@ impl DenialWatch {
     }
 
     /// The observations, if a denial has lasted long enough to be reported.
-    pub fn heard(&self) -> Option<Heard> {
+    pub fn heard(&self) -> Option<LiveObservations> {
         let Denial { first, last, cause } = self.denial.as_ref()?;
         let lasted = last.since(*first);
-        (lasted >= REPORTED_AFTER).then(|| Heard::with_denial(lasted, cause.clone()))
+        (lasted >= REPORTED_AFTER).then(|| LiveObservations::with_denial(lasted, cause.clone()))
     }
 }

@@ -20,7 +20,7 @@ use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog};
 use crate::views::members::Member;
 use crate::views::status::Status;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::ClusterPoller;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -84,7 +84,7 @@ impl LateResolution {
     /// Adds a poll of the nodes to the evidence, and returns the update's snapshot.
     async fn observe(&mut self, tracked: &Tracked, evidence: &mut Evidence) -> Snapshot {
         let history = &tracked.history;
-        let mut heard = Heard::default();
+        let mut heard = LiveObservations::default();
         let mut polled_down = Vec::new();
         match &mut self.poller {
             Some(poller) => {

@@ -6,12 +6,13 @@ use uuid::Uuid;
 use super::checkpoint::{Checkpoint, Due, incident};
 use super::recovery::Subject;
 use super::snapshot::{Down, Snapshot};
-use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
 use crate::domain::reason;
 use crate::domain::reason::STORE_AWAY;
 use crate::domain::words::count;
-use crate::update::state::round_ms;
+use crate::event::Operation;
+use crate::lifecycle::state::round_ms;
+use crate::update::Warning;
 use crate::views::drift::Drift;
 use crate::views::final_incident::FinalIncident;
 use crate::views::notice::{Notice, Severity};
@@ -187,7 +188,7 @@ impl Message {
             notices: snapshot.notices.clone(),
             steps: snapshot.steps.clone(),
             drift: if due == Due::Ended { snapshot.progress.drift.clone() } else { None },
-            verdict: snapshot.progress.verdict,
+            verdict: snapshot.progress.verdict.name(),
             code,
             found,
             remedy,

@@ -118,7 +118,7 @@ pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
         };
         Arc::new(HttpReceiver { client: client.clone(), service })
     };
-    let addressee = |channel: &configured::Receiver| Addressee {
+    let addressee = |channel: &configured::ReceiverConfig| Addressee {
         name: channel.name.clone(),
         clusters: channel.clusters.clone(),
         on: channel.on.clone(),

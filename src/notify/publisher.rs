@@ -9,14 +9,14 @@ use tokio::sync::watch;
 
 use super::recovery::Evidence;
 use super::snapshot::Snapshot;
-use crate::aggregate::History;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::Clock;
+use crate::update::History;
 use crate::views::status::Status;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::{ClusterHandle, ClusterPoller};
 
 /// The interval between polls of the nodes during an update.
@@ -71,7 +71,7 @@ impl UpdateView {
 pub(super) struct ReadUpdate {
     pub update: UpdateId,
     pub history: History,
-    pub heard: Heard,
+    pub heard: LiveObservations,
     /// Whether the event store accepts this process's calls and the lease holder's heartbeats.
     pub is_healthy: bool,
     /// Whether another worker may have continued the update since it was read.

@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{QUORUM_LOST, STORE_AWAY, VOTER_DOWN};
 use crate::domain::time::Moment;
+use crate::update::History;
 use crate::views::members::Member;
 
 /// How long a problem must have been over before its incident is resolved.

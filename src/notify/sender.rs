@@ -29,7 +29,7 @@ use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::views::notice::Notice;
 use crate::views::status::is_of_the_cluster;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::{ClusterHandle, ClusterPoller, read_history};
 
 /// The interval between checks for a due notification. A notification can become due without a new event.
@@ -291,7 +291,7 @@ impl ChannelSender {
     async fn read_past(&self, update: UpdateId) -> Result<UpdateView, ReadError> {
         let now = self.clock.now();
         let history = read_history(&*self.log, update, now).await?;
-        let snapshot = Snapshot::of(update, &self.cluster, &history, &Heard::default(), self.clock.wall());
+        let snapshot = Snapshot::of(update, &self.cluster, &history, &LiveObservations::default(), self.clock.wall());
         Ok(UpdateView { snapshot, since: Default::default(), changed: now })
     }
 

@@ -3,17 +3,17 @@
 use serde::Serialize;
 
 use super::recovery::{Evidence, keys_about_the_store};
-use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
 use crate::domain::reason;
-use crate::update::event::{AssignedBecause, Event, NodeResult, UpdatePaused};
-use crate::update::state::{Body, Recorded};
+use crate::event::{AssignedBecause, Event, NodeResult, Operation, UpdatePaused};
+use crate::lifecycle::state::{Body, Recorded};
+use crate::update::History;
 use crate::views::final_incident::Findings;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::with_arguments;
 use crate::views::progress::Progress;
 use crate::views::steps::Step;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 
 /// A node that is not running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -93,12 +93,18 @@ impl Snapshot {
     }
 
     /// Builds the snapshot at `now` from the update's history and live observations.
-    pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, heard: &Heard, now: jiff::Timestamp) -> Self {
+    pub fn of(
+        update: UpdateId,
+        cluster: &ClusterName,
+        history: &History,
+        heard: &LiveObservations,
+        now: jiff::Timestamp,
+    ) -> Self {
         let state = history.state();
-        let account = Account::in_history(update, history, heard, now);
+        let account = UpdateStatus::in_history(update, history, heard, now);
         let findings = Findings::of(history, &account);
         let losses = history.update().unreviewed_data_losses(update).losses;
-        let Account { progress, status, absences, .. } = account;
+        let UpdateStatus { progress, status, absences, .. } = account;
 
         let down = absences.into_iter().filter(|absence| absence.is_down).map(|absence| Down {
             instance: state.member(&absence.node).map(|member| member.instance.clone()),
@@ -115,7 +121,7 @@ impl Snapshot {
                 .holder
                 .as_ref()
                 .map(|holder| WorkerProcess { worker: holder.worker.clone(), incarnation: holder.incarnation }),
-            begun: state.in_hand.is_some() || state.results.values().any(|node| node.result != NodeResult::Skipped),
+            begun: state.current.is_some() || state.results.values().any(|node| node.result != NodeResult::Skipped),
             problem,
             pause,
             took_over: took_over(history.recorded()),
@@ -241,7 +247,8 @@ mod tests {
     /// The command that an alert would suggest after that event.
     fn command_after(fixture: &str, last: &str) -> String {
         let history = history_until(fixture, last);
-        let snapshot = Snapshot::of(UPDATE, &"prod".into(), &history, &Heard::default(), jiff::Timestamp::UNIX_EPOCH);
+        let snapshot =
+            Snapshot::of(UPDATE, &"prod".into(), &history, &LiveObservations::default(), jiff::Timestamp::UNIX_EPOCH);
         snapshot.notices[0].command.clone().unwrap_or_else(|| format!("esdb-rollout status {UPDATE}"))
     }
 

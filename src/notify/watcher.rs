@@ -18,7 +18,7 @@ use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::{read_all, read_without_leader};
 
 /// The poll interval during an update. Polls detect an unavailable event store or an unresponsive lease holder.
@@ -213,7 +213,7 @@ impl Watcher {
         let heard = if let Some(outage) = outage {
             match read_without_leader(&*self.log, &*self.clock, followed.tracked.update, outage).await {
                 Some((_, heard)) => heard,
-                None => Heard::with_store_away(outage),
+                None => LiveObservations::with_store_away(outage),
             }
         } else if let Some(denied) = followed.denials.heard() {
             denied
@@ -237,14 +237,14 @@ impl Watcher {
     }
 
     /// Missing heartbeats are reported only after another worker could have taken over.
-    fn reportable(&self, mut heard: Heard, followed: &FollowedUpdate) -> Heard {
+    fn reportable(&self, mut heard: LiveObservations, followed: &FollowedUpdate) -> LiveObservations {
         let is_long_enough = |seconds: &f64| *seconds >= OUTAGE_THRESHOLD.as_secs_f64();
         heard.silent = heard.silent.filter(is_long_enough);
         heard.store_away = heard.store_away.filter(is_long_enough);
 
         match heard.silent {
             // This process is the lease holder and is alive, so the event store must be rejecting its heartbeats.
-            Some(silent) if self.holds(followed) => Heard::with_store_away(Duration::from_secs_f64(silent)),
+            Some(silent) if self.holds(followed) => LiveObservations::with_store_away(Duration::from_secs_f64(silent)),
             Some(_) | None => heard,
         }
     }

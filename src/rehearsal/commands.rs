@@ -11,10 +11,9 @@ use async_trait::async_trait;
 
 use super::side_events::Asides;
 use crate::domain::ids::{ClusterName, NodeName};
+use crate::event::{Reason, Run};
 use crate::ports::Clock;
 use crate::sim::world::SimWorld;
-use crate::update::event::Reason;
-use crate::update::task::Run;
 use crate::worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 
 /// The name of the only command that a rehearsal's request can run.

@@ -16,7 +16,7 @@ const POLL_INTERVAL_BY_ADDRESS: Duration = Duration::from_millis(200);
 const POLL_INTERVAL_BY_ID: Duration = Duration::from_secs(1);
 
 /// An EC2 other than the built-in one.
-pub(crate) struct ExternalEc2 {
+pub struct ExternalEc2 {
     pub fleet: Box<dyn Fleet>,
     pub region: String,
     /// The endpoint, or `None` for that of the AWS SDK.

@@ -9,9 +9,9 @@ use crate::app::freeze::{lift_freeze, set_freeze};
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::domain::reason::FROZEN;
 use crate::domain::time::Moment;
+use crate::event::Event;
+use crate::lifecycle::state::{Body, Recorded, State};
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Event;
-use crate::update::state::{Body, Recorded, State};
 use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw};
 
 /// The author recorded in the freeze and thaw events.
@@ -60,7 +60,7 @@ impl RehearsedFreeze {
 
         let next = match &self.step {
             FreezeStep::Pending => {
-                let Some(current) = &state.in_hand else { return };
+                let Some(current) = &state.current else { return };
                 let until = clock.wall().checked_add(self.longest).unwrap_or(jiff::Timestamp::MAX);
                 let freeze = Freeze::until(until, Some(BY.into()), None);
                 match set_freeze(log, clock, &cluster, &freeze).await {

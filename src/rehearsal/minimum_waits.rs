@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::domain::catch_up::SPAN_NEEDED;
+use crate::lifecycle::limits::FENCE_APART;
 use crate::sim::model::WorldConfig;
-use crate::update::limits::FENCE_APART;
 
 /// The duration of an election after a resignation: the median in recordings of real servers (range 0.2 to 2.6 s).
 const ELECTION: Duration = Duration::from_millis(900);
@@ -64,11 +64,11 @@ pub(super) fn tenths(d: Duration) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rehearsal::simulated_cluster::{Wishes, world_config};
+    use crate::rehearsal::simulated_cluster::{SimOptions, world_config};
 
     #[test]
     fn four_nodes_at_speed_ten() {
-        let wishes = Wishes {
+        let sim_options = SimOptions {
             seed: 1,
             speed: 10.0,
             voters: 3,
@@ -80,14 +80,14 @@ mod tests {
             tls: None,
             atom_pub: false,
         };
-        let config = world_config(&wishes, vec![]).unwrap();
+        let config = world_config(&sim_options, vec![]).unwrap();
         let waits = Waits::of(&config, Duration::from_secs(60));
         // 4 × (4.5 + 2.5 + 1.0 + 8 MB at 20 MB/s) + 0.9, and 4 × (1 + 2) + 1 + 2.
         assert_eq!((waits.unavoidable_seconds, waits.gates_seconds), (34.5, 15.0));
         assert_eq!(waits.ratio, 1.21);
 
         // At EC2's real pace: 4 × (45 + 25 + 10 + 80 MB at 20 MB/s) + 0.9, and 4 × (1 + 2) + 1 + 2.
-        let real = world_config(&Wishes { speed: 1.0, ..wishes }, vec![]).unwrap();
+        let real = world_config(&SimOptions { speed: 1.0, ..sim_options }, vec![]).unwrap();
         let waits = Waits::of(&real, Duration::from_secs(60));
         assert_eq!((waits.unavoidable_seconds, waits.gates_seconds), (336.9, 15.0));
     }

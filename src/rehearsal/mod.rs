@@ -31,17 +31,15 @@ pub use credentials::{Folder, Renewal, Secrets, WORKER};
 #[cfg(feature = "esdb")]
 pub(crate) use external_ec2::ExternalEc2;
 pub use minimum_waits::Waits;
-pub use report::{NodeReport, RehearsalVerdict, Report, Writes};
+pub use report::{NodeReport, Report, Writes};
 pub use side_events::{Aside, Asides};
 #[cfg(feature = "esdb")]
-pub(crate) use simulated_cluster::Ec2Source;
 pub(crate) use simulated_cluster::known_faults;
 pub use simulated_cluster::{
-    ACCESS_KEY_ID, BadWish, CLUSTER, Ec2Of, NODE_PORT, REGION, SECRET_ACCESS_KEY, START_TYPE, Stage, StageError,
-    VERSION, Wishes, world_config,
+    ACCESS_KEY_ID, CLUSTER, Ec2Source, InvalidOption, NODE_PORT, REGION, SECRET_ACCESS_KEY, START_TYPE, SimOptions,
+    Stage, StageError, VERSION, world_config,
 };
 
-use crate::aggregate::{Operation, Spec};
 use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
 use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_command, encode_record};
@@ -52,24 +50,21 @@ use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, NodeName, StreamName, U
 use crate::domain::quorum::Voters;
 use crate::domain::reason::WRITE_GAP;
 use crate::esdb::{ClientConfigError, EventStoreLog, HttpAdmin, ProbeError, Seen};
+use crate::event::operation::wanted_types;
+use crate::event::{Event, OnFailure, OnSilentNode, Operation, Spec, UpdateRequested};
 use crate::exit::Exit;
+use crate::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
+use crate::lifecycle::observed::Policy;
+use crate::lifecycle::state::{Body, Recorded};
 use crate::ports::{AppendError, Clock, EventLog, Expected, FleetError, ReadError, SystemClock};
 use crate::sim::model::{Fault, WorldConfig};
-use crate::update::event::{Event, OnFailure, OnSilentNode, UpdateRequested};
-use crate::update::limits::FIRST_ANSWER_TIMEOUT;
-use crate::update::observed::Policy;
-use crate::update::operation::wanted_types;
-use crate::update::state::{Body, Recorded, State};
 use crate::views::canary;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::worker::{ClusterHandle, ClusterPoller, Commands, Limits, StartPoint, Stop, Worker, WorkerError};
 use commands::{Proxy, SimulatedCommands};
 use freeze::RehearsedFreeze;
 use report::Measurements;
 use writes::Application;
-
-// The released name.
-pub use self::RehearsalVerdict as Verdict;
 
 /// The interval between reads of the update's stream.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -109,7 +104,7 @@ fn attention_timeout(faults: &[Fault]) -> Duration {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Options {
     /// The simulated cluster.
-    pub wishes: Wishes,
+    pub sim_options: SimOptions,
     /// The operation to apply to each node, and its options.
     pub spec: Spec,
     /// The failure policy.
@@ -129,37 +124,25 @@ pub struct Options {
 }
 
 /// A progress notification from a running rehearsal.
-#[derive(Debug)]
 pub enum RehearsalProgress<'a> {
     /// The cluster is up and the probe is writing. The request is about to be submitted.
     Ready(&'a Stage),
     /// The update's stream was polled.
-    Looked(Look<'a>),
+    Polled(Reading<'a>),
     /// The worker was killed, and another was started.
-    WorkerKilled,
+    WorkerKilled(&'a Tracked),
 }
 
 /// A snapshot of the rehearsed update.
-#[derive(Clone, Copy, Debug)]
-pub struct Look<'a> {
-    /// The update's id.
-    pub update: UpdateId,
-    /// The events so far.
-    pub history: &'a [Recorded],
-    /// The state folded from those events.
-    pub state: &'a State,
+#[derive(Clone, Copy)]
+pub struct Reading<'a> {
+    pub tracked: &'a Tracked,
+    /// How long the event store has been unreadable.
+    pub outage: Duration,
     /// The write probe's measurements so far.
     pub writes: Seen,
     /// The wall-clock time of the snapshot.
     pub at: jiff::Timestamp,
-}
-
-/// What the released [`Look`] cannot hold.
-pub struct Reading {
-    /// The full history, including the extension events.
-    pub tracked: Tracked,
-    /// How long the event store has been unreadable.
-    pub outage: Duration,
 }
 
 /// An error that prevented a rehearsal from producing a report.
@@ -217,9 +200,9 @@ pub enum RehearsalError {
 pub async fn rehearse(
     options: &Options,
     asides: &Asides,
-    progress: &mut (dyn FnMut(RehearsalProgress<'_>, &Reading) + Send),
-) -> Result<(Report, Account), RehearsalError> {
-    let stage = Stage::open(&options.wishes).await?;
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+) -> Result<(Report, UpdateStatus), RehearsalError> {
+    let stage = Stage::open(&options.sim_options).await?;
     if options.auto_scaling_group {
         stage.add_auto_scaling_group();
     }
@@ -232,9 +215,9 @@ async fn run_update(
     options: &Options,
     asides: &Asides,
     stage: &Stage,
-    progress: &mut (dyn FnMut(RehearsalProgress<'_>, &Reading) + Send),
-) -> Result<(Report, Account), RehearsalError> {
-    let seed = options.wishes.seed;
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
+) -> Result<(Report, UpdateStatus), RehearsalError> {
+    let seed = options.sim_options.seed;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
     // Only the one-time setup runs as admin. The worker has minimal permissions, and the probe has an application's
     // permissions.
@@ -253,8 +236,8 @@ async fn run_update(
     worker.wait_until_ready(&log, &clock).await;
 
     let update = UpdateId(seeded_id(seed, "update"));
-    let mut reading = Reading { tracked: Tracked::empty(update), outage: Duration::ZERO };
-    progress(RehearsalProgress::Ready(stage), &reading);
+    let mut tracked = Tracked::empty(update);
+    progress(RehearsalProgress::Ready(stage));
 
     let attention_timeout = attention_timeout(&stage.world.with(|w| w.config().faults.clone()));
     let elections_before = stage.world.with(|w| w.elections());
@@ -266,7 +249,7 @@ async fn run_update(
     let mut killed = false;
     let mut freezing = options.freeze.map(|lasts| RehearsedFreeze::new(lasts, options.time_limit));
     let timed_out = loop {
-        match reading.tracked.catch_up(&log, &*clock).await {
+        match tracked.catch_up(&log, &*clock).await {
             Ok(_) => read_at = clock.now(),
             // Probably a leader election. The next poll retries.
             Err(error @ ReadError::Unavailable { .. }) => tracing::debug!(%error, "the update cannot be read now"),
@@ -274,14 +257,14 @@ async fn run_update(
                 return Err(RehearsalError::Read { what: "the update", source });
             }
         }
-        reading.outage = clock.now().since(read_at);
+        let outage = clock.now().since(read_at);
 
-        let recorded = reading.tracked.history.recorded();
-        let state = reading.tracked.state();
-        let look = Look { update, history: recorded, state, writes: application.seen(), at: clock.wall() };
-        progress(RehearsalProgress::Looked(look), &reading);
+        let recorded = tracked.history.recorded();
+        let state = tracked.state();
+        let reading = Reading { tracked: &tracked, outage, writes: application.seen(), at: clock.wall() };
+        progress(RehearsalProgress::Polled(reading));
         if let Some(freezing) = &mut freezing {
-            freezing.advance(recorded, state, &log, &*clock, &asides).await;
+            freezing.advance(recorded, state, &log, &*clock, asides).await;
         }
 
         let now = clock.now();
@@ -310,15 +293,15 @@ async fn run_update(
             killed = true;
             worker.kill().await;
             worker = RunningWorker::start(options, stage, writer(2), &clock, &commands).await?;
-            progress(RehearsalProgress::WorkerKilled, &reading);
+            progress(RehearsalProgress::WorkerKilled(&tracked));
         }
         sleep(POLL_INTERVAL).await;
     };
 
     let wall = clock.now().since(started);
     let elections = stage.world.with(|w| w.elections()) - elections_before;
-    let status = final_status(&reading.tracked, &cluster_handle(options, stage).await?, &*clock).await;
-    let history = reading.tracked.history;
+    let status = final_status(&tracked, &cluster_handle(options, stage).await?, &*clock).await;
+    let history = tracked.history;
 
     let writes = application.finish().await?;
     let stop_remark = worker.stop().await?;
@@ -333,7 +316,7 @@ async fn run_update(
 
     let measured = Measurements {
         seed,
-        speed: options.wishes.speed,
+        speed: options.sim_options.speed,
         elections,
         wall,
         waits: Waits::of(&affected_world(options, stage.world.with(|w| w.config().clone())), wall),
@@ -358,7 +341,7 @@ fn affected_world(options: &Options, mut world: WorldConfig) -> WorldConfig {
 
     // This is `None` if one of the types is not restricted to a node.
     let named_nodes: Option<BTreeSet<NodeName>> =
-        wanted_types(options.wishes.target_type.as_str()).into_iter().map(|(node, _)| node).collect();
+        wanted_types(options.sim_options.target_type.as_str()).into_iter().map(|(node, _)| node).collect();
     if let Some(nodes) = named_nodes
         && options.spec.operation == Operation::Resize
     {
@@ -403,13 +386,13 @@ async fn prepare(
 
 /// Appends the request, as any client of the store would.
 async fn request(options: &Options, log: &EventStoreLog, update: UpdateId) -> Result<(), RehearsalError> {
-    let Options { wishes, spec, .. } = options;
+    let Options { sim_options, spec, .. } = options;
     let request = UpdateRequested {
         cluster: CLUSTER.into(),
         spec: spec.clone(),
-        target_instance_type: (spec.operation == Operation::Resize).then(|| wishes.target_type.clone()),
+        target_instance_type: (spec.operation == Operation::Resize).then(|| sim_options.target_type.clone()),
         nodes: None,
-        fallback_types: (!wishes.fallback_types.is_empty()).then(|| wishes.fallback_types.clone()),
+        fallback_types: (!sim_options.fallback_types.is_empty()).then(|| sim_options.fallback_types.clone()),
         on_failure: options.on_failure,
         on_silent_node: options.on_silent_node,
         node_timeout_seconds: None,
@@ -420,7 +403,7 @@ async fn request(options: &Options, log: &EventStoreLog, update: UpdateId) -> Re
         dwell_seconds: None,
         // A cluster with fewer than three voters is refused unless the request accepts downtime, which is harmless in a
         // rehearsal.
-        accept_downtime: (wishes.voters < 3).then_some(true),
+        accept_downtime: (sim_options.voters < 3).then_some(true),
         replicas_together: None,
         supersedes: None,
         resumes: None,
@@ -428,7 +411,7 @@ async fn request(options: &Options, log: &EventStoreLog, update: UpdateId) -> Re
         why: None,
     };
 
-    let id = seeded_id(wishes.seed, "request");
+    let id = seeded_id(sim_options.seed, "request");
     let event = encode_command(&request.into(), id, json!({ "$correlationId": update.0 }))?;
     let sent = log.append(&update.stream(), Expected::NoStream, vec![event]).await;
     sent.map(drop).map_err(|source| RehearsalError::Append { what: "the request", source })
@@ -444,7 +427,7 @@ async fn cluster_handle(options: &Options, stage: &Stage) -> Result<ClusterHandl
         policy: Policy {
             allowed_types: Vec::new(),
             max_replication_delay: DEFAULT_MAX_REPLICATION_DELAY,
-            first_answer_timeout: first_answer_timeout(options.wishes.speed),
+            first_answer_timeout: first_answer_timeout(options.sim_options.speed),
             fence: true,
             group_access: GroupAccess::Suspend,
             max_reserved_places: RESERVED_PLACES,
@@ -455,13 +438,15 @@ async fn cluster_handle(options: &Options, stage: &Stage) -> Result<ClusterHandl
 }
 
 /// The update's status, with a poll of its cluster and without remedies.
-async fn final_status(tracked: &Tracked, cluster: &ClusterHandle, clock: &dyn Clock) -> Account {
+async fn final_status(tracked: &Tracked, cluster: &ClusterHandle, clock: &dyn Clock) -> UpdateStatus {
     let mut poller = ClusterPoller::of_handle(cluster);
     poller.poll(tracked.members(), clock).await;
     if let Err(error) = poller.describe_silent(tracked.members(), &*cluster.fleet).await {
         tracing::debug!(%error, "cannot describe the instances of the unresponsive nodes");
     }
-    tracked.account_with(&Heard::default(), Some(poller.latest()), clock).without_remedies(tracked.history.update())
+    tracked
+        .account_with(&LiveObservations::default(), Some(poller.latest()), clock)
+        .without_remedies(tracked.history.update())
 }
 
 /// A handle to a worker task.

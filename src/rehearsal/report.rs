@@ -7,54 +7,10 @@ use serde_json::Value;
 
 use super::minimum_waits::{Waits, tenths};
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::event::{Event, NodeResult, PhaseSeconds, Role};
 use crate::exit::Exit;
-use crate::update::event::{Event, NodeResult, PhaseSeconds, Role};
-use crate::update::state::{Body, End, Recorded, State};
+use crate::lifecycle::state::{Body, End, Recorded, State, Verdict};
 use crate::views::screen::Screen;
-
-/// The update's status at the end of the rehearsal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub enum RehearsalVerdict {
-    /// All nodes were updated.
-    Completed,
-    /// The update failed.
-    Failed,
-    /// The update was cancelled or superseded.
-    Cancelled,
-    /// The request was rejected.
-    Rejected,
-    /// The update needs attention.
-    Parked,
-    /// The update was still running.
-    Running,
-}
-
-impl RehearsalVerdict {
-    /// Returns the verdict for an update's state.
-    pub fn of(state: &State) -> RehearsalVerdict {
-        match &state.end {
-            Some(End::Completed(_)) => RehearsalVerdict::Completed,
-            Some(End::Failed(_)) => RehearsalVerdict::Failed,
-            Some(End::Cancelled(_) | End::Superseded(_)) => RehearsalVerdict::Cancelled,
-            Some(End::Rejected(_)) => RehearsalVerdict::Rejected,
-            None if state.needs_a_person() => RehearsalVerdict::Parked,
-            None => RehearsalVerdict::Running,
-        }
-    }
-
-    /// Returns the name that the text and JSON reports use.
-    pub fn name(self) -> &'static str {
-        match self {
-            RehearsalVerdict::Completed => "completed",
-            RehearsalVerdict::Failed => "failed",
-            RehearsalVerdict::Cancelled => "cancelled",
-            RehearsalVerdict::Rejected => "rejected",
-            RehearsalVerdict::Parked => "parked",
-            RehearsalVerdict::Running => "running",
-        }
-    }
-}
 
 /// The write probe's results, checked against its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -104,7 +60,7 @@ fn phases<S: serde::Serializer>(seconds: &Option<PhaseSeconds>, to: S) -> Result
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     /// How the update ended.
-    pub verdict: RehearsalVerdict,
+    pub verdict: Verdict,
     /// The simulator's seed.
     pub seed: u64,
     /// The simulator's speed relative to real EC2.
@@ -166,7 +122,7 @@ impl Report {
         }
 
         Report {
-            verdict: RehearsalVerdict::of(state),
+            verdict: state.verdict(),
             seed,
             speed,
             events: history.len() as u64,
@@ -319,7 +275,7 @@ fn nodes(history: &[Recorded], state: &State) -> Vec<NodeReport> {
             _ => {}
         }
     }
-    if let Some(current) = &state.in_hand {
+    if let Some(current) = &state.current {
         report(&current.node, None, None, NodeResult::Pending);
     }
     nodes
@@ -369,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_loss_is_never_a_success() {
-        let completed = crate::update::event::UpdateCompleted {
+        let completed = crate::event::UpdateCompleted {
             seconds: 1.0,
             nodes: vec![],
             elections: 1,

@@ -12,11 +12,11 @@ use super::credentials::{Folder, Secrets};
 use super::external_ec2::ExternalEc2;
 use crate::domain::ids::{Address, ClusterName, InstanceType, NodeName};
 use crate::esdb::{AdminConfig, StoreConfig};
-use crate::ports::{Clock, Fleet, FleetError, SystemClock};
+use crate::event::operation::wanted_types;
+use crate::ports::{Clock, FleetError, SystemClock};
 use crate::sim::model::{Fault, WorldConfig};
 use crate::sim::wire::{Hardening, Options, WireCluster, serve_nodes, serve_with};
 use crate::sim::world::{SimWorld, World};
-use crate::update::operation::wanted_types;
 use crate::worker::NodeMapping;
 
 /// The name of the simulated cluster.
@@ -74,8 +74,8 @@ fn offered_types<'a>(requested: impl Iterator<Item = &'a InstanceType>) -> Vec<(
     names.iter().map(|name| (name.clone(), architecture(name).to_owned())).collect()
 }
 
-/// The fault that turns the resize into one to a type that is too small. It is a property of the cluster, and the
-/// released [`Fault`] has no variant for it.
+/// The fault that turns the resize into one to a type that is too small. It is a property of the cluster, and
+/// so no [`Fault`].
 const OVERLOAD: &str = "overload";
 const OVERLOAD_START_TYPE: &str = "m6i.4xlarge";
 const OVERLOAD_VCPUS: f64 = 12.0;
@@ -86,7 +86,7 @@ pub(crate) fn known_faults() -> impl Iterator<Item = (&'static str, &'static str
     Fault::NAMES.iter().copied().chain([(OVERLOAD, overload)])
 }
 
-impl Wishes {
+impl SimOptions {
     /// One line that announces each fault.
     pub(crate) fn fault_lines(&self) -> impl Iterator<Item = String> {
         let injected = known_faults().filter(|(name, _)| self.faults.iter().any(|fault| fault == name));
@@ -101,7 +101,7 @@ impl Wishes {
 /// An invalid simulator parameter.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{what}: expected {expected}, found {found}")]
-pub struct BadWish {
+pub struct InvalidOption {
     /// The parameter.
     pub what: &'static str,
     /// A description of a valid value.
@@ -112,7 +112,7 @@ pub struct BadWish {
 
 /// The parameters of a simulated cluster.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Wishes {
+pub struct SimOptions {
     /// The seed for all of the simulator's random choices.
     pub seed: u64,
     /// The factor by which EC2 transitions and boot are sped up. A node then misses less data, so its catch-up is
@@ -136,40 +136,40 @@ pub struct Wishes {
     pub atom_pub: bool,
 }
 
-/// Builds the simulator's configuration from `wishes`, with the nodes at `addresses`.
+/// Builds the simulator's configuration from `sim_options`, with the nodes at `addresses`.
 ///
 /// # Errors
 /// Fails if a parameter is invalid.
-pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldConfig, BadWish> {
-    let bad = |what, expected: &str, found: String| Err(BadWish { what, expected: expected.to_owned(), found });
-    if !(wishes.speed.is_finite() && (0.1..=1000.0).contains(&wishes.speed)) {
-        return bad("the speed", "a number from 0.1 to 1000", wishes.speed.to_string());
+pub fn world_config(sim_options: &SimOptions, addresses: Vec<Address>) -> Result<WorldConfig, InvalidOption> {
+    let bad = |what, expected: &str, found: String| Err(InvalidOption { what, expected: expected.to_owned(), found });
+    if !(sim_options.speed.is_finite() && (0.1..=1000.0).contains(&sim_options.speed)) {
+        return bad("the speed", "a number from 0.1 to 1000", sim_options.speed.to_string());
     }
-    if wishes.voters == 0 || wishes.voters + wishes.replicas > MAX_NODES {
-        let found = format!("{} and {} read-only replicas", wishes.voters, wishes.replicas);
+    if sim_options.voters == 0 || sim_options.voters + sim_options.replicas > MAX_NODES {
+        let found = format!("{} and {} read-only replicas", sim_options.voters, sim_options.replicas);
         return bad("the number of voting nodes", &format!("1 or more, and {MAX_NODES} nodes at most"), found);
     }
-    if !looks_like_a_version(&wishes.version) {
+    if !looks_like_a_version(&sim_options.version) {
         return bad(
             "the server version",
             "three or four numbers separated by dots, such as 26.0.3",
-            format!("`{}`", wishes.version),
+            format!("`{}`", sim_options.version),
         );
     }
 
-    let scaled = |real: Duration| real.div_f64(wishes.speed);
+    let scaled = |real: Duration| real.div_f64(sim_options.speed);
     let target_types: Vec<InstanceType> =
-        wanted_types(wishes.target_type.as_str()).into_iter().map(|(_, wanted)| wanted).collect();
-    let start_type = if wishes.is_overloaded() { OVERLOAD_START_TYPE } else { START_TYPE };
+        wanted_types(sim_options.target_type.as_str()).into_iter().map(|(_, wanted)| wanted).collect();
+    let start_type = if sim_options.is_overloaded() { OVERLOAD_START_TYPE } else { START_TYPE };
     let mut config = WorldConfig {
-        seed: wishes.seed,
-        voters: wishes.voters,
-        replicas: wishes.replicas,
+        seed: sim_options.seed,
+        voters: sim_options.voters,
+        replicas: sim_options.replicas,
         names: (1..=addresses.len()).map(|n| format!("esdb-{n}")).collect(),
         addresses,
-        version: wishes.version.clone(),
+        version: sim_options.version.clone(),
         instance_type: start_type.to_owned(),
-        offered_types: offered_types(wishes.fallback_types.iter().chain(&target_types)),
+        offered_types: offered_types(sim_options.fallback_types.iter().chain(&target_types)),
         ec2_stop: scaled(EC2_STOP),
         ec2_start: scaled(EC2_START),
         boot: scaled(BOOT),
@@ -180,7 +180,7 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
     };
 
     let first_target = target_types.first().map_or("", InstanceType::as_str);
-    for name in wishes.faults.iter().filter(|name| *name != OVERLOAD) {
+    for name in sim_options.faults.iter().filter(|name| *name != OVERLOAD) {
         let Some(fault) = Fault::by_name(name, &config, first_target) else {
             let known: Vec<&str> = known_faults().map(|(name, _)| name).collect();
             return bad("the fault", &format!("one of {}", known.join(", ")), format!("`{name}`"));
@@ -245,37 +245,11 @@ pub struct Stage {
     follower: JoinSet<()>,
 }
 
-/// The EC2 implementation that holds the instances.
-pub enum Ec2Of {
-    /// The built-in simulator, served at this address, or on a free port of 127.0.0.1 if `None`.
-    World(Option<SocketAddr>),
-    /// An external emulator. Each node follows the instance that has its private IP address.
-    Foreign {
-        /// The client for the emulator.
-        fleet: Box<dyn Fleet>,
-        /// The region of the instances.
-        region: String,
-        /// The emulator's endpoint.
-        url: String,
-    },
-}
-
-/// The EC2 that holds the instances. Unlike the released [`Ec2Of`], it can be AWS itself.
-pub(crate) enum Ec2Source {
+/// The EC2 that holds the instances.
+pub enum Ec2Source {
     /// The simulator, served at this address, or on a free port of 127.0.0.1 if `None`.
     BuiltIn(Option<SocketAddr>),
     External(ExternalEc2),
-}
-
-impl From<Ec2Of> for Ec2Source {
-    fn from(ec2: Ec2Of) -> Self {
-        match ec2 {
-            Ec2Of::World(at) => Self::BuiltIn(at),
-            Ec2Of::Foreign { fleet, region, url } => {
-                Self::External(ExternalEc2 { fleet, region, url: Some(url), instances: None })
-            }
-        }
-    }
 }
 
 impl Stage {
@@ -285,10 +259,10 @@ impl Stage {
     ///
     /// # Errors
     /// Fails if a parameter is invalid or no addresses are free.
-    pub async fn open(wishes: &Wishes) -> Result<Stage, StageError> {
-        match Stage::open_in_a_free_block(wishes, own_address).await {
+    pub async fn open(sim_options: &SimOptions) -> Result<Stage, StageError> {
+        match Stage::open_in_a_free_block(sim_options, own_address).await {
             Err(StageError::Serve(error)) if error.kind() == io::ErrorKind::AddrNotAvailable => {
-                let mut stage = Stage::open_in_a_free_block(wishes, own_port).await?;
+                let mut stage = Stage::open_in_a_free_block(sim_options, own_port).await?;
                 stage.map_nodes();
                 Ok(stage)
             }
@@ -297,8 +271,11 @@ impl Stage {
     }
 
     /// `socket_of` gives the socket address of a block's node.
-    async fn open_in_a_free_block(wishes: &Wishes, socket_of: fn(u8, u8) -> SocketAddr) -> Result<Stage, StageError> {
-        let count = wishes.voters + wishes.replicas;
+    async fn open_in_a_free_block(
+        sim_options: &SimOptions,
+        socket_of: fn(u8, u8) -> SocketAddr,
+    ) -> Result<Stage, StageError> {
+        let count = sim_options.voters + sim_options.replicas;
         let blocks = 20..=250_u8;
         // Each process tries a different block first, so that concurrent processes rarely collide.
         let offset = std::process::id() as usize % blocks.len();
@@ -312,7 +289,7 @@ impl Stage {
             let opened = match free {
                 Ok(()) => {
                     let addresses = sockets.iter().map(|at| Address::new(at.ip().to_string(), at.port())).collect();
-                    Stage::open_at(wishes, addresses, Ec2Of::World(None)).await
+                    Stage::open_at(sim_options, addresses, Ec2Source::BuiltIn(None), Hardening::default()).await
                 }
                 Err(error) => Err(StageError::Serve(error)),
             };
@@ -337,45 +314,28 @@ impl Stage {
         }
     }
 
-    /// Starts a simulated cluster at the given addresses, with the given EC2.
+    /// Starts a simulated cluster at the given addresses, with the given EC2. `hardening` applies only with TLS.
     ///
     /// # Errors
     /// Fails if a parameter is invalid, an address is in use, or a node does not match exactly one instance.
-    pub async fn open_at(wishes: &Wishes, addresses: Vec<Address>, ec2: Ec2Of) -> Result<Stage, StageError> {
-        Stage::open_hardened_at(wishes, addresses, ec2, Hardening::default()).await
-    }
-
-    /// Like [`Stage::open_at`], with restricted access to the nodes' endpoints. `hardening` applies only with TLS.
-    ///
-    /// # Errors
-    /// See [`Stage::open_at`].
-    pub async fn open_hardened_at(
-        wishes: &Wishes,
-        addresses: Vec<Address>,
-        ec2: Ec2Of,
-        hardening: Hardening,
-    ) -> Result<Stage, StageError> {
-        Stage::open_with(wishes, addresses, ec2.into(), hardening).await
-    }
-
-    pub(crate) async fn open_with(
-        wishes: &Wishes,
+    pub async fn open_at(
+        sim_options: &SimOptions,
         addresses: Vec<Address>,
         ec2: Ec2Source,
         hardening: Hardening,
     ) -> Result<Stage, StageError> {
-        let config = world_config(wishes, addresses.clone())?;
-        let (secrets, security) = match &wishes.tls {
+        let config = world_config(sim_options, addresses.clone())?;
+        let (secrets, security) = match &sim_options.tls {
             None => (None, None),
             Some(folder) => {
                 let (secrets, security) = Secrets::make(folder, &addresses).await.map_err(StageError::Serve)?;
                 (Some(secrets), Some(security.hardened(hardening)))
             }
         };
-        let options = Options { security, atom_pub: wishes.atom_pub };
+        let options = Options { security, atom_pub: sim_options.atom_pub };
 
         let mut world = World::new(config);
-        if wishes.is_overloaded() {
+        if sim_options.is_overloaded() {
             world.set_leader_load(OVERLOAD_VCPUS);
         }
         world.begin_at(SystemClock::start().wall().as_second());
@@ -520,7 +480,7 @@ impl Stage {
 pub enum StageError {
     /// A parameter is invalid.
     #[error(transparent)]
-    Wish(#[from] BadWish),
+    Option(#[from] InvalidOption),
     /// The external EC2 emulator is unreachable.
     #[error("cannot describe the instances at the EC2 endpoint")]
     Ec2(#[from] FleetError),
@@ -536,8 +496,8 @@ pub enum StageError {
 mod tests {
     use super::*;
 
-    fn wishes() -> Wishes {
-        Wishes {
+    fn sim_options() -> SimOptions {
+        SimOptions {
             seed: 1,
             speed: 10.0,
             voters: 3,
@@ -551,14 +511,14 @@ mod tests {
         }
     }
 
-    fn config(wishes: &Wishes) -> Result<WorldConfig, BadWish> {
-        world_config(wishes, (1..=4).map(|n| Address::new(format!("127.0.9.{n}"), 2113)).collect())
+    fn config(sim_options: &SimOptions) -> Result<WorldConfig, InvalidOption> {
+        world_config(sim_options, (1..=4).map(|n| Address::new(format!("127.0.9.{n}"), 2113)).collect())
     }
 
     #[test]
     fn speed_shortens_ec2_and_boot_and_nothing_else() {
-        let quick = config(&wishes()).unwrap();
-        let real = config(&Wishes { speed: 1.0, ..wishes() }).unwrap();
+        let quick = config(&sim_options()).unwrap();
+        let real = config(&SimOptions { speed: 1.0, ..sim_options() }).unwrap();
         assert_eq!((real.ec2_stop, real.ec2_start), (Duration::from_secs(45), Duration::from_secs(25)));
         assert_eq!((quick.ec2_stop, quick.ec2_start, quick.boot), (EC2_STOP / 10, EC2_START / 10, BOOT / 10));
         let shortened = WorldConfig { ec2_stop: quick.ec2_stop, ec2_start: quick.ec2_start, boot: quick.boot, ..real };
@@ -568,28 +528,40 @@ mod tests {
     #[test]
     fn invalid_parameters_name_the_valid_values() {
         let mistakes = [
-            (Wishes { speed: 0.0, ..wishes() }, "the speed: expected a number from 0.1 to 1000, found 0"),
-            (Wishes { speed: f64::NAN, ..wishes() }, "the speed: expected a number from 0.1 to 1000, found NaN"),
-            (Wishes { voters: 0, ..wishes() }, "the number of voting nodes: expected 1 or more, and 90 nodes at most"),
-            (Wishes { faults: vec!["gremlins".into()], ..wishes() }, "the fault: expected one of capacity, "),
+            (SimOptions { speed: 0.0, ..sim_options() }, "the speed: expected a number from 0.1 to 1000, found 0"),
             (
-                Wishes { version: "foo".into(), ..wishes() },
+                SimOptions { speed: f64::NAN, ..sim_options() },
+                "the speed: expected a number from 0.1 to 1000, found NaN",
+            ),
+            (
+                SimOptions { voters: 0, ..sim_options() },
+                "the number of voting nodes: expected 1 or more, and 90 nodes at most",
+            ),
+            (SimOptions { faults: vec!["gremlins".into()], ..sim_options() }, "the fault: expected one of capacity, "),
+            (
+                SimOptions { version: "foo".into(), ..sim_options() },
                 "the server version: expected three or four numbers separated by dots, such as 26.0.3, found `foo`",
             ),
-            (Wishes { version: "23.10".into(), ..wishes() }, "the server version: expected three or four numbers"),
-            (Wishes { version: "23.10.+5".into(), ..wishes() }, "the server version: expected three or four numbers"),
+            (
+                SimOptions { version: "23.10".into(), ..sim_options() },
+                "the server version: expected three or four numbers",
+            ),
+            (
+                SimOptions { version: "23.10.+5".into(), ..sim_options() },
+                "the server version: expected three or four numbers",
+            ),
         ];
-        for (wishes, text) in mistakes {
-            let error = config(&wishes).unwrap_err().to_string();
+        for (sim_options, text) in mistakes {
+            let error = config(&sim_options).unwrap_err().to_string();
             assert!(error.starts_with(text), "{error}");
         }
         let all = Fault::NAMES.iter().map(|(name, _)| (*name).to_owned()).collect();
-        assert_eq!(config(&Wishes { faults: all, ..wishes() }).unwrap().faults.len(), Fault::NAMES.len());
+        assert_eq!(config(&SimOptions { faults: all, ..sim_options() }).unwrap().faults.len(), Fault::NAMES.len());
     }
 
     #[test]
     fn common_instance_types_are_offered() {
-        let offered = config(&wishes()).unwrap().offered_types;
+        let offered = config(&sim_options()).unwrap().offered_types;
         for (name, architecture) in [("t2.xlarge", "x86_64"), ("m7i.large", "x86_64"), ("m7g.large", "arm64")] {
             assert!(offered.contains(&(name.into(), architecture.into())), "{name}");
         }
@@ -601,7 +573,7 @@ mod tests {
         for (name, architecture) in
             [("c7i.4xlarge", Some("x86_64")), ("r8gd.large", Some("arm64")), ("nonsense", None), ("a.b", None)]
         {
-            let config = config(&Wishes { target_type: name.into(), ..wishes() }).unwrap();
+            let config = config(&SimOptions { target_type: name.into(), ..sim_options() }).unwrap();
             let found = config.offered_types.iter().find(|(t, _)| t == name).map(|(_, a)| a.as_str());
             assert_eq!(found, architecture, "{name}");
         }

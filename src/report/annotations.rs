@@ -6,25 +6,25 @@ use jiff::{SignedDuration, Timestamp};
 use maud::{Markup, html};
 
 use super::elections::{LeaderTransfer, leader_transfers, voters_out_without_a_quorum};
-use super::node_updates::NodeUpdate;
+use super::node_updates::ReportedNodeUpdate;
 use super::operator_actions::operator_action;
 use super::text::{capitalize, list, quotation, who};
-use crate::aggregate::{Activity, History, Operation, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::reason;
 use crate::domain::reason::{CANCELLED, DWELLING, FROZEN, ROLLED_BACK, STORE_AWAY, WINDOW_CLOSED};
-use crate::update::event::{
-    AssignedBecause, Event, Outcome, Refusal, Role, StepDelayed, TaskEnded, UpdateParked, UpdateRequested,
+use crate::event::{
+    AssignedBecause, Event, Operation, Outcome, Refusal, Role, StepDelayed, TaskEnded, UpdateParked, UpdateRequested,
 };
-use crate::update::measurement::Measurement;
-use crate::update::state::{Recorded, State};
+use crate::lifecycle::measurement::Measurement;
+use crate::lifecycle::state::{Recorded, State};
+use crate::update::{Activity, History, describe_foreign_change};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
 use crate::views::operation::{on_node, with_arguments};
 use crate::views::operator_actions::gate_position;
 use crate::views::progress::Progress;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 use crate::views::update_notices::outage_in_words;
 use crate::views::why::{PAUSED_BY_APPLY, blocker};
 use crate::views::worker_gaps::WorkerGap;
@@ -128,7 +128,7 @@ impl Note {
 /// Returns `None` unless an update in this state has a wait that the timeline shows.
 fn wait_cause(update: UpdateId, state: &State, at: Timestamp) -> Option<WaitCause> {
     let why = blocker(update, state, at)?;
-    let is_down = state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
+    let is_down = state.current.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
     let is_reported = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
 
     let (kind, description) = match why.code.as_str() {
@@ -173,7 +173,7 @@ fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<No
         _ if lacks_added_fields(history) => unresponsive_by_text(state),
         _ => Vec::new(),
     };
-    nodes.retain(|node| state.in_hand.as_ref().is_none_or(|current| current.node != *node));
+    nodes.retain(|node| state.current.as_ref().is_none_or(|current| current.node != *node));
     nodes
 }
 
@@ -288,7 +288,7 @@ pub fn store_outage_seconds(delay: &StepDelayed) -> Option<f64> {
 /// losses of the quorum, and stops of a voter that the quorum needed.
 pub fn write_outages(
     state: &State,
-    node_updates: &[NodeUpdate],
+    node_updates: &[ReportedNodeUpdate],
     history: &History,
     to: Timestamp,
 ) -> Vec<(Timestamp, Timestamp)> {
@@ -343,7 +343,7 @@ pub(super) fn events(history: &[Recorded]) -> impl Iterator<Item = (&Recorded, &
 }
 
 /// The notes in chronological order: requests, waits, deviations from the plan, and the outcome.
-pub fn notes(account: &Account, history: &History, waits: &[Wait]) -> Vec<Note> {
+pub fn notes(account: &UpdateStatus, history: &History, waits: &[Wait]) -> Vec<Note> {
     let mut notes = notes_of_waits(waits);
     for LeaderTransfer { from, to, seen, .. } in leader_transfers(history) {
         notes.push(Note::new(seen, html! { "Leadership moved from " bdi { (from) } " to " bdi { (to) } }));

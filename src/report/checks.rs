@@ -4,8 +4,8 @@ use maud::{Markup, html};
 
 use super::text::{capitalize, list, moment, quotation, who};
 use crate::domain::words::count;
-use crate::update::event::{CheckOutcome, PlannedCheck, Severity};
-use crate::update::state::State;
+use crate::event::{CheckOutcome, PlannedCheck, Severity};
+use crate::lifecycle::state::State;
 use crate::views::plan::{node_label, passed_parts};
 
 fn has_passed(check: &PlannedCheck) -> bool {

@@ -4,13 +4,13 @@ use jiff::Timestamp;
 use maud::{Markup, html};
 
 use super::annotations::{later, store_outage_seconds};
-use super::node_updates::{NodeUpdate, Outage};
+use super::node_updates::{Outage, ReportedNodeUpdate};
 use super::text::{capitalize, since};
-use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
-use crate::update::event::{Event, Role, StepDelayed};
-use crate::update::state::{Recorded, State};
+use crate::event::{Event, Role, StepDelayed};
+use crate::lifecycle::state::{Recorded, State};
+use crate::update::History;
 use crate::views::progress::Progress;
 use crate::views::short_seconds;
 use crate::views::why::numbers;
@@ -75,8 +75,8 @@ const ENOUGH_VOTERS: u32 = 3;
 /// The node updates that took a voter out of service although the cluster needed that voter for its quorum.
 pub fn voters_out_without_a_quorum<'a>(
     state: &'a State,
-    node_updates: &'a [NodeUpdate],
-) -> impl Iterator<Item = (&'a NodeUpdate, &'a Outage)> {
+    node_updates: &'a [ReportedNodeUpdate],
+) -> impl Iterator<Item = (&'a ReportedNodeUpdate, &'a Outage)> {
     let needs_every_voter = state.plan.as_ref().is_some_and(|plan| plan.voters.0 < ENOUGH_VOTERS);
     let is_voter = |node: &NodeName| state.member(node).is_some_and(|member| member.role != Role::ReadOnlyReplica);
     node_updates
@@ -89,7 +89,7 @@ pub fn elections(
     progress: &Progress,
     state: &State,
     history: &History,
-    node_updates: &[NodeUpdate],
+    node_updates: &[ReportedNodeUpdate],
     started: Timestamp,
 ) -> Markup {
     let Some(plan) = &state.plan else { return html! {} };

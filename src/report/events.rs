@@ -3,8 +3,8 @@
 use maud::{Markup, html};
 
 use super::text::{utc_day, utc_time, words};
-use crate::aggregate::History;
 use crate::domain::words::count;
+use crate::update::History;
 use crate::views::timeline::Line;
 
 pub fn events(history: &History) -> Markup {

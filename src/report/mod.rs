@@ -27,14 +27,14 @@ use sha2::{Digest, Sha256};
 pub(crate) use self::node_status::NodeStatus;
 use self::node_updates::NodeUpdates;
 pub(crate) use self::text::list;
-use crate::aggregate::History;
-use crate::views::trouble::Account;
+use crate::update::History;
+use crate::views::trouble::UpdateStatus;
 
 /// The web page's style sheet, followed by the report's additions.
 const STYLE: &str = concat!(include_str!("../serve/page/page.css"), include_str!("report.css"));
 
 /// Renders the report as of `at`. If the reader's time `zone` is known, the start and end are also shown in it.
-pub fn render(account: &Account, full_history: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
+pub fn render(account: &UpdateStatus, full_history: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
     let progress = &account.progress;
     let history = full_history.recorded();
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history, at);
@@ -100,7 +100,7 @@ fn content_security_policy() -> String {
 }
 
 /// Renders only the timeline, for the web page, which has the same style sheet. Stream content is escaped.
-pub(crate) fn timeline(account: &Account, history: &History, at: Timestamp, zone: &TimeZone) -> String {
+pub(crate) fn timeline(account: &UpdateStatus, history: &History, at: Timestamp, zone: &TimeZone) -> String {
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history.recorded(), at);
     let chart = timeline::chart(account, &state, &node_updates, history, at, zone, true);
     text::sanitize(&chart.into_string())

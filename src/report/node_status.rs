@@ -5,11 +5,11 @@
 use serde::Serialize;
 
 use super::nodes::result;
-use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::DATA_LOST;
-use crate::update::event::{Event, NodeResult};
-use crate::update::state::{Recorded, Step};
+use crate::event::{Event, NodeResult};
+use crate::lifecycle::state::{Recorded, Step};
+use crate::update::History;
 use crate::views::progress::{NodeProgress, Progress};
 use crate::views::unfinished::Unfinished;
 use crate::views::update_state::UpdateState;
@@ -26,7 +26,7 @@ impl NodeStatus {
         if let Some(returning) = progress.returning_type(&node.name) {
             return Self { label: format!("{returning}, {}", node.phase), state: UpdateState::Failed };
         }
-        if let Some(current) = &history.state().in_hand
+        if let Some(current) = &history.state().current
             && current.node == node.name
         {
             let retries_start = !current.failed_starts.is_empty() && current.step < Step::Started;

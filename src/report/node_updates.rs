@@ -5,8 +5,8 @@ use std::ops::Range;
 use jiff::Timestamp;
 
 use crate::domain::ids::NodeName;
-use crate::update::event::Event;
-use crate::update::state::{InHand, Recorded, State, Step, round_ms};
+use crate::event::Event;
+use crate::lifecycle::state::{NodeUpdate, Recorded, State, Step, round_ms};
 
 /// A phase of a node's time out of service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ pub struct Outage {
 }
 
 impl Outage {
-    fn of(current: &InHand, until: Timestamp) -> Option<Self> {
+    fn of(current: &NodeUpdate, until: Timestamp) -> Option<Self> {
         let was_restarted = current.marks.contains_key(&Step::Started) && !current.ran_on();
         let (from, phases) = match (current.marks.get(&Step::Stopping), current.task_started_at()) {
             (Some(stop), _) => (*stop, Phase::ALL.as_slice()),
@@ -104,7 +104,7 @@ fn seconds(from: Timestamp, to: Timestamp) -> f64 {
 
 /// One update of one node, from its selection to its result.
 #[derive(Clone, Debug, PartialEq)]
-pub struct NodeUpdate {
+pub struct ReportedNodeUpdate {
     pub node: NodeName,
     /// The indexes of its events in the history.
     pub facts: Range<usize>,
@@ -123,8 +123,8 @@ pub struct NodeUpdate {
     pub trouble: Option<(String, String)>,
 }
 
-impl NodeUpdate {
-    fn of(current: &InHand, facts: Range<usize>, last: Option<&Event>, until: Timestamp) -> Self {
+impl ReportedNodeUpdate {
+    fn of(current: &NodeUpdate, facts: Range<usize>, last: Option<&Event>, until: Timestamp) -> Self {
         let trouble = match last {
             Some(Event::NodeRolledBack(e)) => Some((e.code.clone(), e.remedy.clone())),
             Some(Event::NodeFailed(e)) => Some((e.code.clone(), e.remedy.clone())),
@@ -147,7 +147,7 @@ impl NodeUpdate {
 /// An update's folded state, and its node updates in order.
 pub struct NodeUpdates {
     pub state: State,
-    pub node_updates: Vec<NodeUpdate>,
+    pub node_updates: Vec<ReportedNodeUpdate>,
 }
 
 impl NodeUpdates {
@@ -156,23 +156,23 @@ impl NodeUpdates {
         let mut node_updates = Vec::new();
         let mut first = 0;
         for (index, recorded) in history.iter().enumerate() {
-            if state.in_hand.is_none() {
+            if state.current.is_none() {
                 first = index;
             }
 
             // The event that ends a node update also removes the current node from the state.
             let event = recorded.event();
-            let ending = if event.is_some_and(ends_a_node_update) { state.in_hand.clone() } else { None };
+            let ending = if event.is_some_and(ends_a_node_update) { state.current.clone() } else { None };
             state.evolve(recorded);
             if let Some(ended) = ending
-                && state.in_hand.is_none()
+                && state.current.is_none()
             {
-                node_updates.push(NodeUpdate::of(&ended, first..index + 1, event, recorded.at));
+                node_updates.push(ReportedNodeUpdate::of(&ended, first..index + 1, event, recorded.at));
             }
         }
 
-        if let Some(current) = &state.in_hand {
-            node_updates.push(NodeUpdate::of(current, first..history.len(), None, now));
+        if let Some(current) = &state.current {
+            node_updates.push(ReportedNodeUpdate::of(current, first..history.len(), None, now));
         }
         Self { state, node_updates }
     }

@@ -5,13 +5,13 @@ use maud::{Markup, html};
 
 use super::annotations::later;
 use super::node_status::NodeStatus;
-use super::node_updates::{NodeUpdate, Outage, Phase};
+use super::node_updates::{Outage, Phase, ReportedNodeUpdate};
 use super::text::{list, remedy, since};
-use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{CANCELLED, ROLLED_BACK};
-use crate::update::event::{NodeResult, Role};
-use crate::update::state::State;
+use crate::event::{NodeResult, Role};
+use crate::lifecycle::state::State;
+use crate::update::History;
 use crate::views::progress::{CHANGED_EXTERNALLY, NodeProgress, Progress};
 use crate::views::unfinished::Unfinished;
 use crate::views::update_notices::outage_in_words;
@@ -70,7 +70,7 @@ struct NodesContext<'a> {
     gaps: Vec<WorkerGap>,
 }
 
-fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
+fn node_update(node_update: &ReportedNodeUpdate, context: &NodesContext<'_>) -> Markup {
     // A rollback or cancellation by an operator is not a failure.
     let trouble = node_update.trouble.as_ref().filter(|(code, _)| ![ROLLED_BACK, CANCELLED].contains(&code.as_str()));
     // The summary has the remedy of the failure that ended the update.
@@ -104,12 +104,12 @@ fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
     }
 }
 
-fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContext<'_>) -> Markup {
+fn node(node: &NodeProgress, node_updates: &[&ReportedNodeUpdate], context: &NodesContext<'_>) -> Markup {
     let NodesContext { progress, state, .. } = context;
     let became = match (progress.not_running.contains(&node.name), &state.end) {
         (true, Some(_)) => "left down",
         (true, None) => "out of service",
-        (false, _) => result(node, progress.in_hand.as_ref() == Some(&node.name), context.history),
+        (false, _) => result(node, progress.current.as_ref() == Some(&node.name), context.history),
     };
     let zone = state.member(&node.name).and_then(|member| member.zone.as_deref());
     let outages = context.history.update().outages().iter().filter(|outage| outage.node.as_ref() == Some(&node.name));
@@ -141,7 +141,7 @@ pub fn nodes(
     progress: &Progress,
     state: &State,
     history: &History,
-    node_updates: &[NodeUpdate],
+    node_updates: &[ReportedNodeUpdate],
     began: Timestamp,
     now: Timestamp,
 ) -> Markup {

@@ -8,8 +8,8 @@ use maud::{Markup, html};
 use super::annotations::events;
 use super::text::{quotation, remedy, since, words};
 use crate::domain::ids::Revision;
-use crate::update::event::{Event, Reason};
-use crate::update::state::{Body, Recorded};
+use crate::event::{Event, Reason};
+use crate::lifecycle::state::{Body, Recorded};
 use crate::views::operator_actions::{OperatorAction, gate_position};
 use crate::views::why::PAUSED_BY_APPLY;
 

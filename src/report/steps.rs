@@ -4,14 +4,14 @@
 use maud::{Markup, html};
 use serde_json::Value;
 
-use super::node_updates::NodeUpdate;
+use super::node_updates::ReportedNodeUpdate;
 use super::text::{utc_time, words};
-use crate::aggregate::{History, Operation};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
-use crate::update::event::{Event, OnFailure, OnSilentNode, Role};
-use crate::update::limits::{CALL_TRIES_MAX, CATCH_UP_STALL, RESIGNATIONS_MAX, STOP_TIMEOUT};
-use crate::update::state::{Recorded, State};
+use crate::event::{Event, OnFailure, OnSilentNode, Operation, Role};
+use crate::lifecycle::limits::{CALL_TRIES_MAX, CATCH_UP_STALL, RESIGNATIONS_MAX, STOP_TIMEOUT};
+use crate::lifecycle::state::{Recorded, State};
+use crate::update::History;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 use crate::views::worker_gaps::{WorkerGap, split};
@@ -126,7 +126,7 @@ impl StepKind {
             OnFailure::Hold => "the update waits for an operator",
         };
         let on_silent_node = state.request.as_ref().and_then(|request| request.on_silent_node);
-        let current = state.in_hand.as_ref().filter(|current| current.node == *node);
+        let current = state.current.as_ref().filter(|current| current.node == *node);
         let fallback_types = current.and_then(|current| current.return_types.get(1..)).unwrap_or_default();
 
         html! {
@@ -178,7 +178,7 @@ enum Position {
 
 impl Position {
     /// The position of the step at `index`.
-    fn of(index: usize, steps: &[ReportedStep<'_>], node_update: &NodeUpdate) -> Self {
+    fn of(index: usize, steps: &[ReportedStep<'_>], node_update: &ReportedNodeUpdate) -> Self {
         if node_update.is_over {
             return Position::Past;
         }
@@ -225,7 +225,7 @@ fn group_by_step<'a>(facts: &'a [Recorded]) -> Vec<ReportedStep<'a>> {
 }
 
 /// The steps of a node update, including future ones.
-fn steps<'a>(node_update: &NodeUpdate, history: &'a History) -> Vec<ReportedStep<'a>> {
+fn steps<'a>(node_update: &ReportedNodeUpdate, history: &'a History) -> Vec<ReportedStep<'a>> {
     let operation = &history.update().spec().operation;
     let facts = history.recorded().get(node_update.facts.clone()).unwrap_or_default();
     let is_tagged =
@@ -292,7 +292,11 @@ fn event_item(recorded: &Recorded, history: &History) -> Markup {
 }
 
 /// The duration of each step in seconds, measured from the end of the previous step, and any time without a worker.
-fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>], gaps: &[WorkerGap]) -> Vec<(f64, Option<String>)> {
+fn durations(
+    node_update: &ReportedNodeUpdate,
+    steps: &[ReportedStep<'_>],
+    gaps: &[WorkerGap],
+) -> Vec<(f64, Option<String>)> {
     let started_at = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
     let is_completion = |fact: &Recorded| fact.event().is_some_and(StepKind::is_completed_by);
 
@@ -309,7 +313,7 @@ fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>], gaps: &[Worke
 
 /// Renders the steps of a node update. `id_prefix` makes the element ids unique within the page.
 pub fn step_list(
-    node_update: &NodeUpdate,
+    node_update: &ReportedNodeUpdate,
     id_prefix: &str,
     state: &State,
     history: &History,

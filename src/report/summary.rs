@@ -8,18 +8,18 @@ use maud::{Markup, html};
 
 use super::nodes::result;
 use super::text::{capitalize, list, moment, quotation, remedy, span, who};
-use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::reason::SPACE_RECLAIMED;
 use crate::domain::words::count;
-use crate::update::event::{Event, NodeResult};
-use crate::update::state::{Body, End, Recorded, State};
+use crate::event::{Event, NodeResult, Operation};
+use crate::lifecycle::state::{Body, End, Recorded, State};
+use crate::update::History;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::{noun, options, with_arguments};
 use crate::views::progress::Progress;
 use crate::views::status::is_of_the_cluster;
 use crate::views::steps::marked_lines;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 use crate::views::update_state::UpdateState;
 use crate::views::{node_condition, short_seconds};
 
@@ -36,7 +36,7 @@ pub fn ended_at(history: &[Recorded]) -> Option<Timestamp> {
 }
 
 /// The result in one sentence.
-pub fn title(account: &Account, state: &State, at: Timestamp) -> String {
+pub fn title(account: &UpdateStatus, state: &State, at: Timestamp) -> String {
     let progress = &account.progress;
     let cluster = progress.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
     if state.end.is_none()
@@ -112,7 +112,7 @@ fn request_summary(progress: &Progress, state: &State) -> Markup {
 fn results(progress: &Progress, history: &History) -> String {
     let mut counted: Vec<(&str, usize)> = Vec::new();
     for node in &progress.nodes {
-        let label = result(node, progress.in_hand.as_ref() == Some(&node.name), history);
+        let label = result(node, progress.current.as_ref() == Some(&node.name), history);
         match counted.iter_mut().find(|(known, _)| *known == label) {
             Some((_, count)) => *count += 1,
             None => counted.push((label, 1)),
@@ -135,7 +135,7 @@ fn possibly_tagged_instances(history: &[Recorded]) -> Vec<&InstanceId> {
 }
 
 /// The follow-up actions for the operator, most urgent first.
-fn follow_up_actions(account: &Account, state: &State, history: &History) -> Vec<Markup> {
+fn follow_up_actions(account: &UpdateStatus, state: &State, history: &History) -> Vec<Markup> {
     let progress = &account.progress;
     let mut actions: Vec<Markup> =
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
@@ -172,7 +172,7 @@ fn follow_up_actions(account: &Account, state: &State, history: &History) -> Vec
 }
 
 /// What an update that has not ended is waiting for, and the steps that an operator can take.
-fn actions_while_running(account: &Account) -> Vec<Markup> {
+fn actions_while_running(account: &UpdateStatus) -> Vec<Markup> {
     let mut actions = Vec::new();
     if let Some(why) = &account.progress.waiting {
         let advice = if account.is_wait_in_steps() { None } else { why.remedy.as_ref() };
@@ -233,7 +233,7 @@ fn next_commands(end: &End, progress: &Progress, state: &State) -> Vec<Markup> {
 }
 
 /// The failure of an update that has ended or is on hold, or else that of its last task. The row "Result" has the code.
-fn failure(account: &Account) -> Markup {
+fn failure(account: &UpdateStatus) -> Markup {
     let output = |lines: &[String]| html! { @if !lines.is_empty() { pre.output { (lines.join("\n")) } } };
     match (&account.failure, &account.progress.task_failure) {
         (Some(failure), _) => html! {
@@ -248,7 +248,7 @@ fn failure(account: &Account) -> Markup {
 }
 
 /// The lines of the "Notices" row.
-fn notice_lines(account: &Account, state: &State, at: Timestamp) -> Vec<String> {
+fn notice_lines(account: &UpdateStatus, state: &State, at: Timestamp) -> Vec<String> {
     // Warnings, the update's own problem and the reclaimed space have rows of their own.
     let notices = account.status.notices.iter().filter(|notice| match notice.severity {
         Severity::Info => notice.code != SPACE_RECLAIMED,
@@ -282,7 +282,7 @@ fn when(began: Timestamp, state: &State, history: &History, at: Timestamp, zone:
 
 pub fn summary(
     title: &str,
-    account: &Account,
+    account: &UpdateStatus,
     state: &State,
     history: &History,
     at: Timestamp,

@@ -13,19 +13,19 @@ use super::annotations::{
     Note, Wait, WaitKind, covered_seconds, later, leads, notes, outage_spans, waits, with_worker_gaps, write_outages,
 };
 use super::node_status::NodeStatus;
-use super::node_updates::{NodeUpdate, Phase};
+use super::node_updates::{Phase, ReportedNodeUpdate};
 use super::nodes::role;
 use super::steps::step_list;
 use super::summary::ended_at;
 use super::time_axis::TimeAxis;
-use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::writes::at_most;
-use crate::update::event::Role;
-use crate::update::state::State;
+use crate::event::Role;
+use crate::lifecycle::state::State;
+use crate::update::History;
 use crate::views::progress::{NodeProgress, Progress};
 use crate::views::short_seconds;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 use crate::views::update_notices::{began_unwatched, ended_unwatched};
 use crate::views::worker_gaps::{WorkerGap, worker_gaps};
 
@@ -60,7 +60,7 @@ struct ChartContext<'a> {
     progress: &'a Progress,
     state: &'a State,
     history: &'a History,
-    node_updates: &'a [NodeUpdate],
+    node_updates: &'a [ReportedNodeUpdate],
     axis: TimeAxis,
     /// The end of the update, or the time of the report.
     to: Timestamp,
@@ -93,7 +93,7 @@ struct Part {
 }
 
 /// The parts of a node update: selected, running a task, out of service, and catching up.
-fn parts(node_update: &NodeUpdate) -> Vec<Part> {
+fn parts(node_update: &ReportedNodeUpdate) -> Vec<Part> {
     let mut parts = vec![Part { class: "hand", from: node_update.taken, to: node_update.until }];
     if let Some(started) = node_update.task {
         parts.push(Part { class: "task", from: started, to: node_update.until });
@@ -110,7 +110,7 @@ fn parts(node_update: &NodeUpdate) -> Vec<Part> {
     parts
 }
 
-fn track(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &ChartContext<'_>) -> Markup {
+fn track(node: &NodeProgress, node_updates: &[&ReportedNodeUpdate], context: &ChartContext<'_>) -> Markup {
     let outages = outage_spans(context.history, Some(&node.name), context.to);
     let is_down = context.progress.not_running.contains(&node.name) && context.progress.waiting.is_none();
     let last_term_end = context.leads.last().map(|(_, _, to)| *to);
@@ -142,7 +142,7 @@ fn track(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &ChartConte
 }
 
 /// The seconds for which a node was out of service, whether for its update or in an outage.
-fn seconds_out(node: &NodeName, node_updates: &[&NodeUpdate], context: &ChartContext<'_>) -> f64 {
+fn seconds_out(node: &NodeName, node_updates: &[&ReportedNodeUpdate], context: &ChartContext<'_>) -> f64 {
     let planned = node_updates.iter().filter_map(|node_update| node_update.out.as_ref());
     let planned = planned.map(|out| (out.from, later(out.from, out.seconds())));
     covered_seconds(planned.chain(outage_spans(context.history, Some(node), context.to)))
@@ -169,7 +169,7 @@ fn uncertainty(node: &NodeName, history: &History) -> &'static str {
 fn row_summary(
     node: &NodeProgress,
     status: &NodeStatus,
-    node_updates: &[&NodeUpdate],
+    node_updates: &[&ReportedNodeUpdate],
     context: &ChartContext<'_>,
 ) -> Markup {
     let role = if node.planned_role == Role::ReadOnlyReplica {
@@ -194,8 +194,8 @@ fn row_summary(
 }
 
 fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup {
-    let is_current = context.progress.in_hand.as_ref() == Some(&node.name);
-    let node_updates: Vec<&NodeUpdate> =
+    let is_current = context.progress.current.as_ref() == Some(&node.name);
+    let node_updates: Vec<&ReportedNodeUpdate> =
         context.node_updates.iter().filter(|node_update| node_update.node == node.name).collect();
     let status = NodeStatus::of(node, context.progress, context.history);
     let summary = row_summary(node, &status, &node_updates, context);
@@ -392,9 +392,9 @@ fn writes(context: &ChartContext<'_>) -> Markup {
 
 /// Renders the timeline as of `at`, with times in `zone`. If `expandable`, each node's row expands to show its steps.
 pub fn chart(
-    account: &Account,
+    account: &UpdateStatus,
     state: &State,
-    node_updates: &[NodeUpdate],
+    node_updates: &[ReportedNodeUpdate],
     full_history: &History,
     at: Timestamp,
     zone: &TimeZone,

@@ -3,7 +3,7 @@
 //! A hook that names a command runs like any other command, in [`super::process`].
 
 use crate::config::commands::Hooks;
-use crate::update::task::Run;
+use crate::event::Run;
 use crate::worker::{AroundNode, RunResult};
 
 /// The timeout of an HTTP health check.

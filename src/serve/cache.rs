@@ -12,7 +12,6 @@ use futures::future::{join, join_all, join4};
 use serde::Serialize;
 
 use super::on_demand::{OnDemand, Publisher, on_demand};
-use crate::aggregate::{Operation, Warning};
 use crate::app::admissions::admissions_without_leader;
 use crate::app::holder_monitor::HolderMonitor;
 use crate::app::queue::queue_wait_in;
@@ -22,10 +21,11 @@ use crate::config::Config;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision, UpdateId, WorkerName};
 use crate::domain::time::Moment;
 use crate::domain::words::count;
+use crate::event::{Operation, Reason};
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::event::Reason;
+use crate::update::Warning;
 use crate::views::progress::Progress;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::worker::{
     AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, is_deleted, read_all, read_update, read_without_leader,
 };
@@ -60,7 +60,7 @@ pub(super) struct Summary {
     pub verdict: &'static str,
     /// The word that `list` displays.
     pub state: &'static str,
-    /// The released form of `state`, such as `rolled back` for a `cancelled` verdict after a rollback.
+    /// `state` in words, such as `rolled back` for a `cancelled` verdict after a rollback.
     pub standing: &'static str,
     /// The request in words, such as `resize to m6i.xlarge`, and any fallback types that were used.
     pub what: String,
@@ -82,12 +82,12 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub fn of(cluster: &ClusterName, account: Account) -> Self {
+    pub fn of(cluster: &ClusterName, account: UpdateStatus) -> Self {
         let overview = account.progress;
         Self {
             update: overview.update,
             cluster: cluster.clone(),
-            verdict: overview.verdict,
+            verdict: overview.verdict.name(),
             state: overview.state().word(),
             standing: overview.standing(),
             what: overview.what() + &other_types(&overview),
@@ -109,11 +109,11 @@ impl Summary {
         if tracked.is_empty() {
             return Self::unreadable(cluster, tracked.update, DELETED.to_owned(), clock);
         }
-        Self::of(cluster, tracked.account(&Heard::default(), clock))
+        Self::of(cluster, tracked.account(&LiveObservations::default(), clock))
     }
 
     fn unreadable(cluster: &ClusterName, update: UpdateId, why: String, clock: &dyn Clock) -> Self {
-        let empty = Self::of(cluster, Tracked::empty(update).account(&Heard::default(), clock));
+        let empty = Self::of(cluster, Tracked::empty(update).account(&LiveObservations::default(), clock));
         Self { verdict: UNREADABLE, state: UNREADABLE, standing: UNREADABLE, why: Some(why), ..empty }
     }
 }
@@ -136,13 +136,13 @@ pub(super) struct LoadedUpdate {
     /// Monitors the heartbeats of the lease holder.
     monitor: HolderMonitor,
     /// The lease holder's liveness, and the reason why no worker has picked up the update.
-    pub heard: Heard,
+    pub heard: LiveObservations,
 }
 
 impl LoadedUpdate {
     /// Wraps an update that has no observations yet.
     pub fn of(tracked: Tracked) -> Self {
-        Self { tracked: Arc::new(tracked), monitor: HolderMonitor::default(), heard: Heard::default() }
+        Self { tracked: Arc::new(tracked), monitor: HolderMonitor::default(), heard: LiveObservations::default() }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -160,7 +160,7 @@ impl LoadedUpdate {
     }
 
     /// Builds the update's current status.
-    pub fn account(&self, clock: &dyn Clock) -> Account {
+    pub fn account(&self, clock: &dyn Clock) -> UpdateStatus {
         self.tracked.account(&self.heard, clock)
     }
 }
@@ -383,7 +383,7 @@ impl ReadContext {
         let is_held_by_me = state.holder.as_ref().is_some_and(|holder| holder.worker == self.me);
         if is_held_by_me && let Some(silent) = loaded.heard.silent.take() {
             // This worker is alive, so its heartbeats are missing because the event store does not accept them.
-            loaded.heard = Heard::with_store_away(Duration::from_secs_f64(silent));
+            loaded.heard = LiveObservations::with_store_away(Duration::from_secs_f64(silent));
         }
         Ok(loaded)
     }
@@ -494,7 +494,7 @@ impl ClusterReader {
         join_all(running.map(|loaded| async move {
             let update = loaded.tracked.update;
             let Some((history, heard)) = read_without_leader(&*context.log, &*context.clock, update, away).await else {
-                loaded.heard = Heard::with_store_away(away);
+                loaded.heard = LiveObservations::with_store_away(away);
                 return;
             };
             // The nodes that respond can lag behind what has already been read.

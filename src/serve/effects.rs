@@ -2,10 +2,10 @@
 
 use super::rollback_steps::RollbackStep;
 use super::steer::SteeringCommand;
-use crate::aggregate::{Activity, Operation};
 use crate::domain::ids::NodeName;
-use crate::update::event::{Gate, NodeResult, Role};
-use crate::update::state::{InHand, State, Step};
+use crate::event::{Gate, NodeResult, Operation, Role};
+use crate::lifecycle::state::{NodeUpdate, State, Step};
+use crate::update::Activity;
 use crate::views::gate::Override;
 use crate::views::operation::{noun, with_arguments};
 use crate::views::operator_actions::gates_line;
@@ -59,7 +59,7 @@ fn node_update(state: &State, node: &NodeName, context: EffectContext<'_>) -> St
 
 /// Returns the current node if it has not been stopped yet, or else the next node.
 fn next(state: &State) -> Option<&NodeName> {
-    match &state.in_hand {
+    match &state.current {
         Some(current) if current.step < Step::Stopping => Some(&current.node),
         _ if state.goes_back() => state.to_roll_back().next(),
         _ => state.remaining().next(),
@@ -67,13 +67,13 @@ fn next(state: &State) -> Option<&NodeName> {
 }
 
 /// Whether the current node runs a task during which it stays in service.
-fn runs_task_in_service(current: &InHand, operation: &Operation) -> bool {
+fn runs_task_in_service(current: &NodeUpdate, operation: &Operation) -> bool {
     Activity::of(current) == Activity::Task && operation.leaves_the_node_serving()
 }
 
 /// Describes what happens to the current node when its update is abandoned.
 fn abandon(state: &State, operation: &Operation) -> String {
-    let Some(current) = &state.in_hand else { return String::new() };
+    let Some(current) = &state.current else { return String::new() };
     let node = &current.node;
     if current.step < Step::Stopping {
         format!("{node} is in service and will stay unchanged. ")
@@ -87,7 +87,7 @@ fn abandon(state: &State, operation: &Operation) -> String {
 }
 
 fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
-    let first = match &state.in_hand {
+    let first = match &state.current {
         Some(current) if runs_task_in_service(current, context.operation) => {
             format!("The {} of {} will be suspended. ", noun(context.operation), current.node)
         }
@@ -96,7 +96,7 @@ fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
         None => String::new(),
     };
     let next = match next(state) {
-        Some(next) if state.in_hand.is_none() => format!(" {next} would be next."),
+        Some(next) if state.current.is_none() => format!(" {next} would be next."),
         _ => String::new(),
     };
     let replaces = if state.expected_pause().is_some() {
@@ -184,7 +184,7 @@ fn retry_effect(state: &State, context: EffectContext<'_>) -> String {
     }
 
     let failed = failed_nodes(state);
-    match &state.in_hand {
+    match &state.current {
         Some(current) => format!("The current step will be retried on {}.", current.node),
         None if failed.is_empty() => "The current step will be retried.".to_owned(),
         None => format!("{} will be retried. Then the update will continue.", list(&failed)),

@@ -20,13 +20,13 @@ use super::view::{OutOfService, account, out_of_service};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::domain::reason::{QUORUM_LOST, VOTER_DOWN};
+use crate::lifecycle::state::State;
 use crate::ports::Clock;
 use crate::report::summary::ended_at;
-use crate::update::state::State;
 use crate::views::final_alerts::final_alerts;
 use crate::views::notice::Notice;
 use crate::views::progress::Progress;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 
 type Seconds = Gauge<f64, AtomicU64>;
 
@@ -327,7 +327,7 @@ impl ClusterMetrics {
         }
     }
 
-    fn set_final_alerts(&self, labels: &ClusterLabel, update: &LoadedUpdate, recorded: &Account) {
+    fn set_final_alerts(&self, labels: &ClusterLabel, update: &LoadedUpdate, recorded: &UpdateStatus) {
         let history = &update.tracked.history;
         let ended = ended_at(history.recorded());
         for (code, applies) in final_alerts(history, recorded) {
@@ -356,7 +356,7 @@ impl ClusterMetrics {
 }
 
 /// Returns what needs attention. `polled` is the update's status with a poll of its cluster, and `recorded` without.
-fn problems<'a>(update: &LoadedUpdate, recorded: &'a Account, polled: &'a Account) -> Vec<&'a Notice> {
+fn problems<'a>(update: &LoadedUpdate, recorded: &'a UpdateStatus, polled: &'a UpdateStatus) -> Vec<&'a Notice> {
     let mut problems = Vec::new();
     // The cluster is not monitored between updates.
     if !update.has_ended() {
@@ -372,10 +372,10 @@ fn problems<'a>(update: &LoadedUpdate, recorded: &'a Account, polled: &'a Accoun
 }
 
 /// Returns the `state` label of an update. Any update that waits for an operator counts as `parked`.
-fn state_label(account: &Account) -> &'static str {
+fn state_label(account: &UpdateStatus) -> &'static str {
     let progress = &account.progress;
     if progress.waiting.is_none() {
-        progress.verdict
+        progress.verdict.name()
     } else if account.own_problem().is_some() {
         "parked"
     } else if progress.paused {

@@ -7,9 +7,8 @@ use serde::Serialize;
 
 use super::problem::ApiProblem;
 use super::steer::SteeringCommand;
-use crate::aggregate::{Operation, Spec};
-use crate::update::event::Gate;
-use crate::update::state::State;
+use crate::event::{Gate, Operation, Spec};
+use crate::lifecycle::state::State;
 
 /// A permission that a token can grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -160,7 +159,7 @@ mod tests {
 
     use super::*;
     use crate::domain::ids::Revision;
-    use crate::update::state::AwaitedApproval;
+    use crate::lifecycle::state::AwaitedApproval;
 
     fn state(by: Option<&str>, gate: Gate) -> State {
         let request = serde_json::from_value(json!({ "cluster": "prod", "by": by })).unwrap();

@@ -11,9 +11,9 @@ use serde_json::json;
 use super::links::link;
 use crate::app::failure::Failure;
 use crate::domain::words::json_error;
+use crate::event::Reason;
 use crate::exit::Exit;
 use crate::ports::ReadError;
-use crate::update::event::Reason;
 
 /// Size limit of a request body, in KiB.
 pub(super) const MAX_BODY_KIB: usize = 16;

@@ -16,7 +16,7 @@ use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::{can_end_unassigned, rejected_among, rejected_requests};
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog, Feed, StartFrom};
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 
 /// Minimum interval between refreshes, regardless of the number of clients.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
@@ -122,7 +122,7 @@ impl Subscription {
     fn summaries(&self, clock: &dyn Clock) -> Vec<Summary> {
         let summarize = |tracked: &Tracked| {
             let request = tracked.state().request.as_ref()?;
-            Some(Summary::of(&request.cluster, tracked.account(&Heard::default(), clock)))
+            Some(Summary::of(&request.cluster, tracked.account(&LiveObservations::default(), clock)))
         };
         self.rejected.iter().filter_map(summarize).collect()
     }

@@ -3,9 +3,9 @@
 use serde::Serialize;
 
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::update::event::{PlannedMember, Role};
-use crate::update::plan::rank;
-use crate::update::state::{State, Step};
+use crate::event::{PlannedMember, Role};
+use crate::lifecycle::state::{State, Step};
+use crate::plan::rank;
 use crate::views::status::Status;
 
 #[derive(Debug, Serialize)]
@@ -52,7 +52,7 @@ fn nodes_to_roll_back(state: &State) -> Vec<&NodeName> {
 
     let mut nodes: Vec<&NodeName> = state.to_roll_back().collect();
     // A node that has not been started yet returns with its old type, and needs no step.
-    if let Some(current) = &state.in_hand
+    if let Some(current) = &state.current
         && current.step >= Step::Starting
         && !current.rolling_back
     {

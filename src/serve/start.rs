@@ -17,7 +17,6 @@ use super::ServerState;
 use super::links::link;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use crate::aggregate::follow_up::FollowUp;
 use crate::app::failure::Failure;
 use crate::app::follow_up::prepare;
 use crate::app::names::fresh_id;
@@ -29,6 +28,7 @@ use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{AppendError, Expected, NewEvent};
+use crate::update::follow_up::FollowUp;
 use crate::worker::reserve;
 
 /// Time to wait for the worker's response. It is short because clients may have short timeouts, and a worker rejects a
@@ -227,7 +227,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::update::fields::FIELDS;
+    use crate::event::fields::FIELDS;
 
     #[test]
     fn openapi_lists_every_request_field() {

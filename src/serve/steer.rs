@@ -9,16 +9,16 @@ use serde_json::json;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use super::{ServerState, start};
-use crate::aggregate::Update;
-use crate::aggregate::follow_up::{self, Instruction, Meaning, Recent};
 use crate::app::append::append_command;
 use crate::app::follow_up::Resolved;
 pub(super) use crate::app::steer::SteeringCommand;
 use crate::app::steer::{SteeringAction, SteeringError, action_for};
 use crate::app::tracked::Tracked;
 use crate::domain::ids::{Revision, UpdateId};
-use crate::update::event::PauseRequested;
-use crate::update::state::State;
+use crate::event::PauseRequested;
+use crate::lifecycle::state::State;
+use crate::update::Update;
+use crate::update::follow_up::{self, Instruction, Meaning, Recent};
 use crate::views::update_state::UpdateState;
 
 /// Parses the command in a URL path.
@@ -71,7 +71,7 @@ fn applies(command: SteeringCommand, tracked: &Tracked) -> bool {
             state.plan.is_some() && PauseRequested::default().takes_effect(state.expected_pause().as_ref())
         }
         SteeringCommand::Rollback => {
-            let has_node_to_undo = state.in_hand.is_some() || state.to_roll_back().next().is_some();
+            let has_node_to_undo = state.current.is_some() || state.to_roll_back().next().is_some();
             folded.spec().operation.is_reversible() && state.rollback.is_none() && has_node_to_undo
         }
         SteeringCommand::Cancel => true,

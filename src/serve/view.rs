@@ -10,15 +10,16 @@ use super::instance_types::InstanceTypes;
 use super::permissions::Caller;
 use super::rollback_steps::{RollbackStep, rollback_steps};
 use super::steer::{SteeringCommand, awaited, offered};
-use crate::aggregate::{History, Update};
 use crate::codec::event_data;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision};
+use crate::event::Gate;
+use crate::lifecycle::state::Recorded;
+use crate::lifecycle::state::Verdict;
 use crate::ports::Clock;
 use crate::report::NodeStatus;
-use crate::update::event::Gate;
-use crate::update::state::Recorded;
+use crate::update::{History, Update};
 use crate::views::absence::Absence;
 use crate::views::current_node::down_since;
 use crate::views::gate::Override;
@@ -27,8 +28,7 @@ use crate::views::notice::Notice;
 use crate::views::status::{Status, is_of_the_cluster};
 use crate::views::steps::{Action, Step};
 use crate::views::timeline::Line;
-use crate::views::trouble::Account;
-use crate::views::verdict::Verdict;
+use crate::views::trouble::UpdateStatus;
 use crate::views::why::numbers;
 use crate::worker::Freeze;
 
@@ -37,7 +37,7 @@ use crate::worker::Freeze;
 #[serde(rename_all = "camelCase")]
 pub(super) struct UpdateView {
     #[serde(flatten)]
-    account: Account,
+    account: UpdateStatus,
     /// The request in words, such as `resize to m6i.xlarge`.
     what: String,
     /// The request, the state and the progress in one line.
@@ -80,7 +80,7 @@ pub(super) struct UpdateView {
 }
 
 impl UpdateView {
-    pub fn of(loaded: &LoadedUpdate, account: Account, caller: &Caller) -> Self {
+    pub fn of(loaded: &LoadedUpdate, account: UpdateStatus, caller: &Caller) -> Self {
         let state = loaded.tracked.state();
         let update = loaded.tracked.history.update();
         let has_ended = state.end.is_some();
@@ -132,12 +132,16 @@ fn gate_override(update: &Update) -> Option<Override> {
         return None;
     }
     let gate = update.parked_gate()?;
-    let current = state.in_hand.as_ref().map(|current| &current.node);
+    let current = state.current.as_ref().map(|current| &current.node);
     Override::of(gate, update.hook_node().or(current))
 }
 
 /// Selects the one of `commands` that continues the update. `skipped` is the gate that `retry` would skip.
-fn recommended(commands: &[SteeringCommand], account: &Account, skipped: Option<&Override>) -> Option<SteeringCommand> {
+fn recommended(
+    commands: &[SteeringCommand],
+    account: &UpdateStatus,
+    skipped: Option<&Override>,
+) -> Option<SteeringCommand> {
     // The cluster needs a repair first.
     if account.status.is_impaired() {
         return None;
@@ -157,13 +161,13 @@ fn recommended(commands: &[SteeringCommand], account: &Account, skipped: Option<
     let first = *commands.first()?;
     match first {
         SteeringCommand::Approve | SteeringCommand::Resume => Some(first),
-        SteeringCommand::Retry if skipped.is_none() && account.progress.verdict() != Verdict::Cancelled => Some(first),
+        SteeringCommand::Retry if skipped.is_none() && account.progress.verdict != Verdict::Cancelled => Some(first),
         _ => None,
     }
 }
 
 /// Builds an update's status, with the latest poll of its cluster.
-pub(super) fn account(loaded: &LoadedUpdate, nodes: Option<&ClusterPoll>, clock: &dyn Clock) -> Account {
+pub(super) fn account(loaded: &LoadedUpdate, nodes: Option<&ClusterPoll>, clock: &dyn Clock) -> UpdateStatus {
     loaded.tracked.account_with(&loaded.heard, nodes, clock)
 }
 
@@ -202,8 +206,8 @@ pub(super) struct OutOfService {
     pub comes_back: bool,
 }
 
-/// The released form of the absences for which an update is responsible.
-pub(super) fn out_of_service(account: &Account, history: &History) -> Vec<OutOfService> {
+/// The JSON form of the absences for which an update is responsible.
+pub(super) fn out_of_service(account: &UpdateStatus, history: &History) -> Vec<OutOfService> {
     let state = history.state();
     let ended_at = if state.end.is_some() { state.last_at } else { None };
     let released = |Absence { node, since, .. }: &Absence| {
@@ -255,8 +259,8 @@ enum Attention {
 }
 
 impl Attention {
-    fn of(status: &Status, account: Option<&Account>) -> Option<Self> {
-        if account.is_some_and(Account::only_awaits_approval) {
+    fn of(status: &Status, account: Option<&UpdateStatus>) -> Option<Self> {
+        if account.is_some_and(UpdateStatus::only_awaits_approval) {
             Some(Attention::Approval)
         } else if status.is_impaired() || status.alerts().next().is_some() {
             Some(Attention::Alert)

@@ -7,7 +7,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use esdb_rollout::domain::ids::Address;
-use esdb_rollout::rehearsal::{START_TYPE, VERSION, Wishes, world_config};
+use esdb_rollout::rehearsal::{START_TYPE, SimOptions, VERSION, world_config};
 use esdb_rollout::sim::model::{ProposedEvent, Write};
 use esdb_rollout::sim::wire::{ADMINS, Certificates, OPS, Options, Security, User};
 use esdb_rollout::sim::world::World;
@@ -39,7 +39,7 @@ fn start(version: &str, configure: fn(Security) -> Security) -> Fixture {
 
 fn start_with(version: &str, configure: fn(Security) -> Security, atom_pub: bool) -> Fixture {
     let mut fixture = Fixture::new();
-    let wishes = Wishes {
+    let sim_options = SimOptions {
         seed: 7,
         speed: 50.0,
         voters: 3,
@@ -59,8 +59,10 @@ fn start_with(version: &str, configure: fn(Security) -> Security, atom_pub: bool
     fixture.write("ADMIN.cred", "admin:secret");
     let users = USERS.iter().map(|(name, groups)| User::new(name, "secret", groups)).collect();
     let security = configure(Security::new(certificates, users));
-    fixture
-        .serve(World::new(world_config(&wishes, addresses).unwrap()), Options { security: Some(security), atom_pub });
+    fixture.serve(
+        World::new(world_config(&sim_options, addresses).unwrap()),
+        Options { security: Some(security), atom_pub },
+    );
     fixture.set_aws_env();
     fixture
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use esdb_rollout::event::{CheckOutcome, Severity};
 use esdb_rollout::ports::{Expected, NewEvent};
-use esdb_rollout::update::event::{CheckOutcome, Severity};
 use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use uuid::Uuid;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use esdb_rollout::config::{self, LoginSource};
 use esdb_rollout::domain::ids::{Address, ClusterName};
 use esdb_rollout::domain::instance::Instance;
-use esdb_rollout::rehearsal::{Ec2Of, Folder, START_TYPE, Stage, VERSION, Wishes};
+use esdb_rollout::rehearsal::{Ec2Source, Folder, START_TYPE, SimOptions, Stage, VERSION};
 use esdb_rollout::sim::wire::{Certificates, Hardening};
 use serde_json::Value;
 
@@ -36,7 +36,7 @@ fn start_at(
     address: fn(&str, u16) -> Address,
 ) -> (Fixture, Stage) {
     let mut fixture = Fixture::new();
-    let wishes = Wishes {
+    let sim_options = SimOptions {
         seed: 7,
         speed: 50.0,
         voters: 3,
@@ -50,7 +50,7 @@ fn start_at(
     };
 
     let addresses = (1..=4).map(|n| address(&fixture.net, n)).collect();
-    let stage = Stage::open_hardened_at(&wishes, addresses, Ec2Of::World(None), hardening);
+    let stage = Stage::open_at(&sim_options, addresses, Ec2Source::BuiltIn(None), hardening);
     let stage = fixture.runtime.block_on(stage).unwrap();
     fixture.set_env(stage.environment());
 

@@ -18,20 +18,21 @@ use esdb_rollout::domain::quorum::Voters;
 use esdb_rollout::ec2::{AwsConfig, Ec2Fleet};
 use esdb_rollout::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, StoreConfig};
 use esdb_rollout::exit::Exit;
+use esdb_rollout::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
+use esdb_rollout::lifecycle::observed::Policy;
+use esdb_rollout::lifecycle::state::Verdict;
 use esdb_rollout::ports::{
     AppendError, ClusterAdmin, EventLog, Expected, Feed, Fleet, NewEvent, NodeError, ReadError, StartFrom,
 };
 use esdb_rollout::rehearsal::{
-    Folder, Options, RehearsalError, RehearsalProgress, RehearsalVerdict, Report, Secrets, VERSION, Wishes, rehearse,
+    Folder, Options, RehearsalError, RehearsalProgress, Report, Secrets, SimOptions, VERSION, rehearse,
 };
 use esdb_rollout::sim::model::WorldConfig;
 use esdb_rollout::sim::wire::Hardening;
-use esdb_rollout::update::limits::FIRST_ANSWER_TIMEOUT;
-use esdb_rollout::update::observed::Policy;
 use esdb_rollout::worker::{ClusterHandle, NodeMapping, survey_members};
-use esdb_rollout_core::aggregate::Activity;
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
+use esdb_rollout_core::update::Activity;
 use serde_json::{Value, json};
 use support::{Cluster, config};
 use tempfile::TempDir;
@@ -101,7 +102,7 @@ fn logins(secrets: &Secrets) -> Vec<Credentials> {
 /// Options for rehearsing a complete update of a secure cluster.
 fn options(seed: u64) -> Options {
     Options {
-        wishes: Wishes {
+        sim_options: SimOptions {
             seed,
             speed: 100.0,
             voters: 3,
@@ -128,7 +129,7 @@ async fn run(
     options: &Options,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
 ) -> Result<Report, RehearsalError> {
-    let rehearsed = rehearse(options, &Default::default(), &mut |event, _| progress(event)).await;
+    let rehearsed = rehearse(options, &Default::default(), progress).await;
     rehearsed.map(|(report, _)| report)
 }
 
@@ -143,20 +144,21 @@ async fn an_update_survives_certificate_renewal_while_a_node_is_down() {
             let secrets = stage.secrets().expect("a secure stage");
             renewal = Some((secrets.renewal(), secrets.ca_file()));
         }
-        RehearsalProgress::Looked(look) => {
-            let is_under_way = look.state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
+        RehearsalProgress::Polled(reading) => {
+            let is_under_way =
+                reading.tracked.state().current.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
             if is_under_way && let Some((renewal, ca_file)) = renewal.take() {
                 let both = std::fs::read_to_string(&ca_file).expect("the CA") + &renewal.renew().expect("another CA");
                 std::fs::write(&ca_file, both).expect("the CA file is replaced");
             }
         }
-        RehearsalProgress::WorkerKilled => panic!("the worker was killed unexpectedly"),
+        RehearsalProgress::WorkerKilled(_) => panic!("the worker was killed unexpectedly"),
     })
     .await
     .unwrap();
 
     assert!(renewal.is_none(), "the certificates were renewed");
-    assert_eq!(report.verdict, RehearsalVerdict::Completed, "{}", report.text());
+    assert_eq!(report.verdict, Verdict::Completed, "{}", report.text());
     assert_eq!(report.writes.lost, 0, "{}", report.text());
 }
 
@@ -181,13 +183,13 @@ async fn a_least_privileged_user_completes_an_update_over_tls() {
             let file = std::fs::read_to_string(secrets.credentials_file("worker")).expect("the worker's credentials");
             assert_eq!(file.trim_end(), format!("worker:{}", secrets.credentials("worker").expect("a login").password));
         }
-        RehearsalProgress::Looked(look) => history = format!("{:?}", look.history),
-        RehearsalProgress::WorkerKilled => panic!("the worker was killed unexpectedly"),
+        RehearsalProgress::Polled(reading) => history = format!("{:?}", reading.tracked.history.recorded()),
+        RehearsalProgress::WorkerKilled(_) => panic!("the worker was killed unexpectedly"),
     })
     .await
     .unwrap();
 
-    assert_eq!(report.verdict, RehearsalVerdict::Completed, "{}", report.text());
+    assert_eq!(report.verdict, Verdict::Completed, "{}", report.text());
     assert_eq!(report.exit, Exit::Completed, "{}", report.text());
     assert_eq!(report.elections, 1, "{}", report.text());
     assert_eq!(report.writes.lost, 0, "{}", report.text());

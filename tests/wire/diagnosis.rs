@@ -15,7 +15,7 @@ use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::serve::{Access, beside};
 use esdb_rollout::sim::model::{Fault, WorldConfig};
-use esdb_rollout::views::trouble::Account;
+use esdb_rollout::views::trouble::{UpdateStatus, is_observed};
 use esdb_rollout::worker::{StartPoint, Stop, Worker};
 use esdb_rollout_rig::{Rig, request, world};
 use serde_json::{Value, json};
@@ -70,7 +70,7 @@ struct Diagnosis {
 }
 
 impl Diagnosis {
-    fn from_status(account: &Account) -> Option<Self> {
+    fn from_status(account: &UpdateStatus) -> Option<Self> {
         let trouble = account.trouble.as_ref()?;
         let node = trouble.node.as_ref().map(ToString::to_string);
         Some(Self { node, code: trouble.why.code.clone(), remedy: trouble.why.remedy.clone() })
@@ -83,7 +83,7 @@ impl Diagnosis {
 }
 
 /// Returns the update's last revision and what `status` currently reports.
-async fn status(rig: &Rig) -> (Revision, Account) {
+async fn status(rig: &Rig) -> (Revision, UpdateStatus) {
     loop {
         // Retry, because the event store is occasionally without a leader.
         if let Ok(loaded) = observe(&*rig.log, &*rig.clock, &configured(), rig.update).await {
@@ -98,7 +98,7 @@ fn is_alert(message: &Message) -> bool {
 }
 
 /// Identifies the problem that a status reports, if any.
-fn problem_key(account: &Account) -> Option<&str> {
+fn problem_key(account: &UpdateStatus) -> Option<&str> {
     account.trouble.as_ref().map(|trouble| trouble.key.as_str())
 }
 
@@ -162,7 +162,7 @@ impl Page {
     }
 
     /// Lists the places where the page, the metrics or the report disagree with `status`.
-    async fn contradictions(&self, rig: &Rig, account: &Account) -> Vec<String> {
+    async fn contradictions(&self, rig: &Rig, account: &UpdateStatus) -> Vec<String> {
         let mut contradictions = self.in_clusters(account).await;
         contradictions.extend(self.in_metrics(account).await);
         contradictions.extend(self.in_report(rig, account).await);
@@ -170,7 +170,7 @@ impl Page {
     }
 
     /// The page has the same diagnosis. It expects a node to come back by itself exactly if there is no diagnosis.
-    async fn in_clusters(&self, account: &Account) -> Vec<String> {
+    async fn in_clusters(&self, account: &UpdateStatus) -> Vec<String> {
         let diagnosis = Diagnosis::from_status(account);
         let clusters: Value = serde_json::from_str(&self.get("/api/clusters").await).unwrap();
         let cluster = &clusters["clusters"][0];
@@ -188,7 +188,7 @@ impl Page {
     }
 
     /// The metrics have a series for each alert and for the diagnosis, and count a blocked update as parked.
-    async fn in_metrics(&self, account: &Account) -> Option<String> {
+    async fn in_metrics(&self, account: &UpdateStatus) -> Option<String> {
         let metrics = self.get("/metrics").await;
         let is_parked = metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"parked\"} 1\n");
         let is_active_problem = |line: &&str| line.starts_with("esdb_rollout_trouble{") && line.ends_with(" 1");
@@ -213,7 +213,7 @@ impl Page {
     }
 
     /// The report has the problem's title and its advice.
-    async fn in_report(&self, rig: &Rig, account: &Account) -> Vec<String> {
+    async fn in_report(&self, rig: &Rig, account: &UpdateStatus) -> Vec<String> {
         let Some(trouble) = &account.trouble else { return Vec::new() };
         let report = plain_text(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
 
@@ -287,7 +287,7 @@ async fn run_with_fault(name: &str) -> bool {
     let writing = tokio::spawn(application.clone().run(rig.share()));
 
     let mut needed_operator = false;
-    let mut previous: Option<Account> = None;
+    let mut previous: Option<UpdateStatus> = None;
     let mut problem_since = rig.clock.now();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -316,7 +316,7 @@ async fn run_with_fault(name: &str) -> bool {
             // Retries do not clear the problem. It lasts until the node is back in service. An event store outage
             // ends when the store recovers.
             let is_still_down = previous.progress.not_running.iter().any(|n| account.progress.not_running.contains(n));
-            if is_still_down && !previous_trouble.is_heard() {
+            if is_still_down && !is_observed(&previous_trouble.why.code) {
                 assert!(account.trouble.is_some(), "{}\n{}", shown(), rig.read().await.lines());
             }
             if problem_key(previous) != problem_key(&account) {
@@ -330,7 +330,7 @@ async fn run_with_fault(name: &str) -> bool {
         if let Some(trouble) = &account.trouble {
             needed_operator = true;
             let lasted = now.since(problem_since);
-            let deadline = if trouble.is_heard() { UNRESPONSIVE_ALERT_DEADLINE } else { ALERT_DEADLINE };
+            let deadline = if is_observed(&trouble.why.code) { UNRESPONSIVE_ALERT_DEADLINE } else { ALERT_DEADLINE };
             if lasted >= deadline {
                 let has_alerted = alerts.lock().unwrap().iter().any(is_alert);
                 assert!(has_alerted, "{}", shown());

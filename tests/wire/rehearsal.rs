@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
+use esdb_rollout::event::{NodeResult, Role};
 use esdb_rollout::exit::Exit;
+use esdb_rollout::lifecycle::state::Verdict;
 use esdb_rollout::rehearsal::{
-    Asides, Options, RehearsalError, RehearsalProgress, RehearsalVerdict, Report, VERSION, Wishes, rehearse,
+    Asides, Options, RehearsalError, RehearsalProgress, Report, SimOptions, VERSION, rehearse,
 };
-use esdb_rollout::update::event::{NodeResult, Role};
-use esdb_rollout_core::aggregate::{ProbeSpec, Spec};
+use esdb_rollout_core::event::{ProbeSpec, Spec};
 
 /// Makes EC2 nearly instant, so that the safety checks take most of the time.
 fn options(seed: u64, faults: &[&str]) -> Options {
     Options {
-        wishes: Wishes {
+        sim_options: SimOptions {
             seed,
             speed: 100.0,
             voters: 3,
@@ -40,12 +41,12 @@ async fn run(
     options: &Options,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
 ) -> Result<Report, RehearsalError> {
-    let rehearsed = rehearse(options, &Default::default(), &mut |event, _| progress(event)).await;
+    let rehearsed = rehearse(options, &Default::default(), progress).await;
     rehearsed.map(|(report, _)| report)
 }
 
 #[track_caller]
-fn assert_ended(report: &Report, verdict: RehearsalVerdict, exit: Exit) {
+fn assert_ended(report: &Report, verdict: Verdict, exit: Exit) {
     assert_eq!(report.verdict, verdict, "{}", report.text());
     assert_eq!(report.exit, exit, "{}", report.text());
 }
@@ -71,16 +72,16 @@ async fn a_whole_update_costs_one_election_and_no_write() {
             assert_eq!(stage.addresses.len(), 4);
             assert!(stage.config_file("worker").contains("tls = false"));
         }
-        RehearsalProgress::Looked(look) => {
-            assert!(look.history.len() >= events_read, "a history only grows");
-            events_read = look.history.len();
+        RehearsalProgress::Polled(reading) => {
+            assert!(reading.tracked.history.recorded().len() >= events_read, "a history only grows");
+            events_read = reading.tracked.history.recorded().len();
         }
-        RehearsalProgress::WorkerKilled => panic!("kill_worker is not set"),
+        RehearsalProgress::WorkerKilled(_) => panic!("kill_worker is not set"),
     })
     .await
     .unwrap();
 
-    assert_ended(&report, RehearsalVerdict::Completed, Exit::Completed);
+    assert_ended(&report, Verdict::Completed, Exit::Completed);
     assert_eq!(report.elections, 1, "{}", report.text());
     assert_each_write_stored_once(&report);
     assert!(report.writes.acknowledged > 100, "{}", report.text());
@@ -101,7 +102,7 @@ async fn a_whole_update_costs_one_election_and_no_write() {
 async fn a_type_that_no_zone_supports_fails_with_every_node_running() {
     let report = run(&options(2, &["start-unsupported"]), &mut |_| ()).await.unwrap();
 
-    assert_ended(&report, RehearsalVerdict::Failed, Exit::Failed);
+    assert_ended(&report, Verdict::Failed, Exit::Failed);
     assert_eq!(report.elections, 0, "{}", report.text());
     assert_each_write_stored_once(&report);
     assert_eq!(report.nodes.len(), 1, "the update ends at the first failure: {}", report.text());
@@ -114,7 +115,7 @@ async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
     let spec = Spec { probe: Some(ProbeSpec::new(Some(Duration::from_secs(5)))), ..Spec::default() };
     let report = run(&Options { spec, ..options(4, &["store-stalls"]) }, &mut |_| ()).await.unwrap();
 
-    assert_ended(&report, RehearsalVerdict::Parked, Exit::Waiting);
+    assert_ended(&report, Verdict::Parked, Exit::Waiting);
     assert!(report.writes.longest_gap_ms > 5000, "{}", report.text());
     assert_eq!(report.writes.lost, 0, "{}", report.text());
 
@@ -131,13 +132,13 @@ async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn hooks_a_freeze_a_group_and_per_node_types_work_together() {
     let mut options = options(5, &[]);
-    options.wishes.target_type = "m6i.xlarge,esdb-4=m6i.2xlarge".into();
+    options.sim_options.target_type = "m6i.xlarge,esdb-4=m6i.2xlarge".into();
     options.hooks = true;
     options.freeze = Some(Duration::from_secs(1));
     options.auto_scaling_group = true;
 
     let asides = Asides::default();
-    let (report, _) = rehearse(&options, &asides, &mut |_, _| ()).await.unwrap();
+    let (report, _) = rehearse(&options, &asides, &mut |_| ()).await.unwrap();
     assert_eq!(report.exit, Exit::Completed, "{}", report.text());
     let types: Vec<_> = report.nodes.iter().filter_map(|n| n.to_type.as_ref().map(|t| t.as_str())).collect();
     assert_eq!(types, ["m6i.2xlarge", "m6i.xlarge", "m6i.xlarge", "m6i.xlarge"], "{}", report.text());

@@ -36,10 +36,8 @@ async fn the_options_reach_the_server_and_the_last_result_is_read() {
     assert_eq!(admin.last_scavenge(node).await.unwrap().unwrap().result, "Unknown");
 
     // The server refuses to throttle several threads.
-    let mut options = Scavenge::default();
-    options.all_chunks = true;
-    options.threads = Some(2);
-    options.throttle_percent = Some(50);
+    let mut options =
+        Scavenge { all_chunks: true, threads: Some(2), throttle_percent: Some(50), ..Scavenge::default() };
     let refused = admin.start_scavenge(node, &options, FULL).await.unwrap_err();
     assert!(matches!(&refused, NodeError::Status { status: 400, what, .. } if what.contains("multi-threaded")));
 

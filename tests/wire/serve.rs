@@ -18,12 +18,12 @@ use async_trait::async_trait;
 use esdb_rollout::codec::{Writer, encode_admission, encode_command, encode_facts};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, Incarnation, Revision, UpdateId, WorkerName};
+use esdb_rollout::event::{
+    Admission, AdmissionEvent, Event, Gate, PauseRequested, RollbackRequested, UpdateCompleted, UpdateRequested,
+};
 use esdb_rollout::ports::Expected;
 use esdb_rollout::serve::{Access, beside};
 use esdb_rollout::sim::model::Fault;
-use esdb_rollout::update::event::{
-    Admission, AdmissionEvent, Event, Gate, PauseRequested, RollbackRequested, UpdateCompleted, UpdateRequested,
-};
 use esdb_rollout::worker::{StartPoint, Stop, Worker};
 use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world, request};

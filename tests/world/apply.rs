@@ -22,15 +22,13 @@ use esdb_rollout::config::Config;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
+use esdb_rollout::event::{CancelRequested, PauseRequested, Reason, ResumeRequested, Run};
 use esdb_rollout::exit::Exit;
+use esdb_rollout::lifecycle::state::State;
 use esdb_rollout::sim::model::{Fault, WorldConfig};
-use esdb_rollout::update::event::{CancelRequested, PauseRequested, Reason, ResumeRequested};
-use esdb_rollout::update::state::State;
-use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, checkpoint};
-use esdb_rollout_core::aggregate::{Operation, Spec};
-use esdb_rollout_rig::with_group_access;
-use esdb_rollout_rig::{Rig, Truth, quick_world, request};
+use esdb_rollout_core::event::{Operation, Spec};
+use esdb_rollout_rig::{Rig, Truth, quick_world, request, with_group_access};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -199,13 +197,13 @@ impl Fixture {
 
     /// What `status` shows a minute from now.
     #[cfg(feature = "esdb")]
-    async fn later_status(&self) -> esdb_rollout::views::trouble::Account {
+    async fn later_status(&self) -> esdb_rollout::views::trouble::UpdateStatus {
         sleep(Duration::from_secs(60)).await;
         self.status().await
     }
 
     #[cfg(feature = "esdb")]
-    async fn status(&self) -> esdb_rollout::views::trouble::Account {
+    async fn status(&self) -> esdb_rollout::views::trouble::UpdateStatus {
         let Rig { log, clock, update, .. } = &self.rig;
         esdb_rollout::cli::heard::observe(&**log, &**clock, &Config::default(), *update)
             .await
@@ -217,7 +215,7 @@ impl Fixture {
     async fn assert_paused_cleanly(&self) {
         let state = self.state().await;
         assert!(state.paused.is_some(), "{}", self.rig.read().await);
-        assert!(state.in_hand.is_none(), "{}", self.rig.read().await);
+        assert!(state.current.is_none(), "{}", self.rig.read().await);
         self.assert_all_running();
         assert_eq!(self.truth.stops().iter().sum::<u32>(), 1);
         assert_eq!(self.drain.drained_nodes(), 0, "no node stays drained");

@@ -24,34 +24,57 @@ const fn pure(name: &'static str, dependencies: &'static [&'static str]) -> Laye
     Layer { name, dependencies, pure: true }
 }
 
-/// The allowed dependencies. `ports` may use `update::action`, which only describes calls as data.
+/// The allowed dependencies. `ports` may use `lifecycle::action`, which only describes calls as data.
 const LAYERS: &[Layer] = &[
     pure("domain", &[]),
-    pure("update", &["domain"]),
-    pure("aggregate", &["domain", "update"]),
+    pure("event", &["domain"]),
+    pure("plan", &["domain", "event", "lifecycle"]),
+    pure("lifecycle", &["domain", "event", "plan"]),
+    pure("update", &["domain", "event", "plan", "lifecycle"]),
     pure("lease", &["domain"]),
-    pure("foreground", &["domain", "update", "aggregate", "lease"]),
-    pure("views", &["domain", "update", "aggregate", "lease", "foreground"]),
-    layer("ports", &["domain", "update::action"]),
-    layer("codec", &["domain", "update", "aggregate", "lease", "ports"]),
-    layer("worker", &["domain", "update", "aggregate", "lease", "foreground", "views", "codec", "ports"]),
+    pure("foreground", &["domain", "event", "plan", "lifecycle", "update", "lease"]),
+    pure("views", &["domain", "event", "plan", "lifecycle", "update", "lease", "foreground"]),
+    layer("ports", &["domain", "lifecycle::action"]),
+    layer("codec", &["domain", "event", "plan", "lifecycle", "update", "lease", "ports"]),
+    layer(
+        "worker",
+        &["domain", "event", "plan", "lifecycle", "update", "lease", "foreground", "views", "codec", "ports"],
+    ),
     layer("esdb", &["domain", "codec", "ports"]),
     layer("ec2", &["domain", "codec", "ports"]),
     layer("without_ec2", &["domain", "ports"]),
     layer("sim", &["domain", "ports"]),
     layer("wire", &["domain", "sim"]),
-    layer("exit", &["domain", "update", "aggregate", "foreground"]),
+    layer("exit", &["domain", "event", "plan", "lifecycle", "update", "foreground"]),
     layer("config", &["domain", "esdb"]),
     pure("iam", &["domain"]),
-    layer("runner", &["domain", "update", "aggregate", "views", "ports", "worker", "config"]),
-    layer("report", &["domain", "update", "aggregate", "views"]),
-    layer("notify", &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "config", "app"]),
+    layer("runner", &["domain", "event", "plan", "lifecycle", "update", "views", "ports", "worker", "config"]),
+    layer("report", &["domain", "event", "plan", "lifecycle", "update", "views"]),
+    layer(
+        "notify",
+        &[
+            "domain",
+            "event",
+            "plan",
+            "lifecycle",
+            "update",
+            "lease",
+            "views",
+            "codec",
+            "ports",
+            "worker",
+            "config",
+            "app",
+        ],
+    ),
     layer(
         "app",
         &[
             "domain",
+            "event",
+            "plan",
+            "lifecycle",
             "update",
-            "aggregate",
             "lease",
             "foreground",
             "views",
@@ -65,7 +88,21 @@ const LAYERS: &[Layer] = &[
     ),
     layer(
         "serve",
-        &["domain", "update", "aggregate", "views", "codec", "ports", "worker", "report", "exit", "config", "app"],
+        &[
+            "domain",
+            "event",
+            "plan",
+            "lifecycle",
+            "update",
+            "views",
+            "codec",
+            "ports",
+            "worker",
+            "report",
+            "exit",
+            "config",
+            "app",
+        ],
     ),
     layer("rehearsal", ANYTHING),
     layer("cli", ANYTHING),
@@ -392,9 +429,8 @@ fn product_code(source: &str) -> String {
 
 /// Whether a file of the aggregate takes part in its decision.
 fn is_decision(file: &str) -> bool {
-    let is_other =
-        ["/mod.rs", "/events.rs", "/fold.rs", "/watch.rs", "/audit.rs"].iter().any(|end| file.ends_with(end));
-    file.starts_with("aggregate/decide/") || (file.starts_with("aggregate/features/") && !is_other)
+    let is_other = ["/mod.rs", "/fold.rs", "/watch.rs", "/audit.rs"].iter().any(|end| file.ends_with(end));
+    file.starts_with("update/decide/") || (file.starts_with("update/features/") && !is_other)
 }
 
 /// The names of the functions, constants and types that a file shares with other modules of its crate.
@@ -416,7 +452,7 @@ fn shared_names(code: &str) -> impl Iterator<Item = &str> {
 fn no_audit_of_a_feature_uses_the_code_of_a_decision() {
     let read = |(file, path)| (file, product_code(&fs::read_to_string(path).expect("a source")));
     let files: Vec<(String, String)> =
-        sources().into_iter().filter(|(file, _)| layer_of(file) == "aggregate").map(read).collect();
+        sources().into_iter().filter(|(file, _)| layer_of(file) == "update").map(read).collect();
     let decisions = files.iter().filter(|(file, _)| is_decision(file));
     let forbidden: BTreeSet<&str> = decisions.flat_map(|(_, code)| shared_names(code)).chain(["decide"]).collect();
     let uses = |code: &str| -> Vec<&str> {
@@ -596,12 +632,7 @@ fn every_test_file_belongs_to_a_test_binary() {
 fn the_checker_reports_violations() {
     // The file, its source, the line of its only violation, and a part of the message.
     let table = [
-        (
-            "domain/x.rs",
-            "use crate::update::event::Event;",
-            1,
-            "`domain` must not depend on `update::event` (allowed: none)",
-        ),
+        ("domain/x.rs", "use crate::event::Event;", 1, "`domain` must not depend on `event::Event` (allowed: none)"),
         ("update/x.rs", "\n\nfn f() { crate::codec::decode() }", 3, "`update` must not depend on `codec::decode`"),
         ("update/x.rs", "use crate::{domain::ids, ports::{Clock, Fleet}};", 1, "`update` must not depend on `ports`"),
         (
@@ -610,9 +641,9 @@ fn the_checker_reports_violations() {
             1,
             "`update` must not depend on `worker`",
         ),
-        ("ports/x.rs", "use crate::update::event::Event;", 1, "`ports` must not depend on `update::event`"),
+        ("ports/x.rs", "use crate::event::Event;", 1, "`ports` must not depend on `event::Event`"),
         ("worker/mod.rs", "use crate::esdb::EventStoreLog;", 1, "`worker` must not depend on `esdb::EventStoreLog`"),
-        ("esdb/x.rs", "use crate::update::limits::ACT_WINDOW;", 1, "`esdb` must not depend on `update::limits`"),
+        ("esdb/x.rs", "use crate::lifecycle::limits::ACT_WINDOW;", 1, "`esdb` must not depend on `lifecycle::limits`"),
         ("sim/x.rs", "use crate::esdb::Credentials;", 1, "`sim` must not depend on `esdb::Credentials`"),
         ("views/x.rs", "use crate::codec;", 1, "`views` must not depend on `codec`"),
         ("cli/x.rs", "// a comment\nuse eventstore::Client;", 2, "only `esdb` may use `eventstore::`"),
@@ -645,8 +676,8 @@ fn the_checker_reports_violations() {
 #[test]
 fn the_checker_accepts_valid_code() {
     let table = [
-        ("update/x.rs", "use crate::domain::ids::NodeName;\nuse super::event::*;\nuse crate::update::state;"),
-        ("ports/x.rs", "use crate::update::action::Call; use tokio::sync::mpsc;"),
+        ("update/x.rs", "use crate::domain::ids::NodeName;\nuse super::event::*;\nuse crate::lifecycle::state;"),
+        ("ports/x.rs", "use crate::lifecycle::action::Call; use tokio::sync::mpsc;"),
         ("domain/x.rs", "//! Knows nothing of [`crate::worker`], tokio or HashMap.\n/* tokio /* HashMap */ rand */"),
         ("domain/x.rs", "const HELP: &str = \"crate::worker \\\" tokio\"; let r = r#\"HashMap \" rand\"#;"),
         ("domain/x.rs", "fn f<'a>(x: &'a str, operand: u8, c: char) -> bool { c == 'a' || c == '\\'' || operand > 1 }"),

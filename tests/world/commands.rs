@@ -7,7 +7,7 @@ use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::ClusterName;
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{Clock, EventLog};
-use esdb_rollout_core::aggregate::follow_up::Instruction;
+use esdb_rollout_core::update::follow_up::Instruction;
 
 pub fn parse(line: &[&str]) -> Result<CliCommand, clap::Error> {
     CommandLine::read_from(["x"].iter().chain(line)).map(|line| line.command)

@@ -4,13 +4,14 @@
 use esdb_rollout::cli::request::FROM_HELP;
 use esdb_rollout::domain::ids::{Revision, UpdateId};
 use esdb_rollout::domain::time::Moment;
+use esdb_rollout::event::fields::{ARTICLE_NAMES, FIELDS};
 use esdb_rollout::ports::StoredEvent;
-use esdb_rollout::update::fields::{ARTICLE_NAMES, FIELDS};
 use esdb_rollout::views::article::{status_document, take_spec};
 use esdb_rollout::views::operation::options;
 use esdb_rollout::views::timeline::Line;
-use esdb_rollout_core::aggregate::{History, Spec};
 use esdb_rollout_core::codec::decode;
+use esdb_rollout_core::event::Spec;
+use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{feature_types, put_spec};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -34,7 +35,7 @@ fn history_of(event_type: &str, data: Value) -> History {
 
 fn request_with(spec: &Spec) -> Value {
     let mut request = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
-    put_spec(&spec, &mut request);
+    put_spec(spec, &mut request);
     request
 }
 

@@ -8,8 +8,8 @@ use esdb_rollout::cli::heard::observe;
 use esdb_rollout::config::Config;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::WorldConfig;
-use esdb_rollout::views::trouble::{Account, Heard};
-use esdb_rollout_core::aggregate::History;
+use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
+use esdb_rollout_core::update::History;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_views::status::Status;
@@ -142,7 +142,8 @@ async fn distance_hides_no_slow_canary_and_fails_no_healthy_one() {
 
         rig.until_end(HOUR).await;
         let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
-        let shown = Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string();
+        let shown =
+            UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), rig.clock.wall()).to_string();
         if !expected.iter().all(|part| shown.contains(part)) {
             wrong.push(shown);
         }

@@ -13,7 +13,7 @@ use esdb_rollout::domain::inspection::IamAction;
 use esdb_rollout::domain::instance::FENCE_TAG;
 use esdb_rollout::exit::{self, Exit};
 use esdb_rollout::lease::{HEARTBEAT_EVERY, LEASE};
-use esdb_rollout::update::limits::{FIRST_ANSWER_TIMEOUT, START_TIMEOUT, STOP_TIMEOUT};
+use esdb_rollout::lifecycle::limits::{FIRST_ANSWER_TIMEOUT, START_TIMEOUT, STOP_TIMEOUT};
 use serde_json::Value;
 
 const SET_UP: &str = include_str!("../../docs/how-to/set-up.md");

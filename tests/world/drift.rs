@@ -9,16 +9,16 @@ use async_trait::async_trait;
 use esdb_rollout::config::notify::Occasion;
 use esdb_rollout::domain::ids::{NodeName, Revision};
 use esdb_rollout::domain::instance::ACCEPTS_TAG;
+use esdb_rollout::event::{CancelRequested, CheckOutcome, Event, RollbackRequested, UpdateRequested};
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::report::render;
 use esdb_rollout::sim::model::Fault;
-use esdb_rollout::update::event::{CancelRequested, CheckOutcome, Event, RollbackRequested, UpdateRequested};
 use esdb_rollout::views::plan::passed_parts;
 use esdb_rollout::views::timeline::Line;
-use esdb_rollout::views::trouble::{Account, Heard};
+use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout::worker::read_all;
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::codec::decode;
+use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
@@ -38,10 +38,10 @@ fn launched_by_terraform(faults: Vec<Fault>) -> Rig {
     rig
 }
 
-async fn status(rig: &Rig) -> (Account, History) {
+async fn status(rig: &Rig) -> (UpdateStatus, History) {
     let events = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
     let history: History = events.iter().map(|event| decode(event, rig.clock.now())).collect();
-    (Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()), history)
+    (UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), rig.clock.wall()), history)
 }
 
 struct Forwards(mpsc::UnboundedSender<Message>);

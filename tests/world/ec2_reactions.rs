@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use esdb_rollout::domain::instance::{FENCE_TAG, Instance, InstanceState};
+use esdb_rollout::event::{Event, ResumeRequested, UpdateRequested};
 use esdb_rollout::exit::Exit;
+use esdb_rollout::lifecycle::state::{End, State};
 use esdb_rollout::sim::model::{Fault, Reachability, WorldConfig};
 use esdb_rollout::sim::world::World;
-use esdb_rollout::update::event::{Event, ResumeRequested, UpdateRequested};
-use esdb_rollout::update::state::{End, State};
 use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout::worker::Stop;
@@ -201,8 +201,8 @@ fn start_stopped_instance(rig: &Rig) {
 
 /// Everything that an operator can read: the raw events, their `history` rows, and the final `status`.
 fn rendered(rig: &Rig, stream: &Snapshot) -> String {
-    let events: String = stream.recorded().iter().map(|r| format!("{}\n", Line::in_history(r, &stream))).collect();
-    let status = Progress::of(rig.update, stream.state(), &stream, rig.clock.wall());
+    let events: String = stream.recorded().iter().map(|r| format!("{}\n", Line::in_history(r, stream))).collect();
+    let status = Progress::of(rig.update, stream.state(), stream, rig.clock.wall());
     format!("{}{events}{status}", stream.lines())
 }
 
@@ -720,7 +720,7 @@ async fn a_start_that_is_never_seen_pending_quotes_the_state_reason() {
         let stream = rig.read_after("UpdateParked").await;
         let state = stream.state();
 
-        let failures = &state.in_hand.as_ref().unwrap().failed_starts;
+        let failures = &state.current.as_ref().unwrap().failed_starts;
         assert!(failures.iter().all(|failed| failed.code == "startDidNotHappen"), "{failures:?}");
         assert!(failures.iter().all(|failed| failed.again), "{failures:?}");
 

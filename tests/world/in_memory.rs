@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use esdb_rollout::domain::reason::DATA_LOST;
+use esdb_rollout::event::Event;
+use esdb_rollout::lifecycle::state::End;
 use esdb_rollout::sim::model::WorldConfig;
-use esdb_rollout::update::event::Event;
-use esdb_rollout::update::state::End;
 use esdb_rollout_rig::{Rig, quick_world, request};
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

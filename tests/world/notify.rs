@@ -20,6 +20,7 @@ use esdb_rollout::config::notify::Occasion;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::{ClusterName, WorkerName};
 use esdb_rollout::domain::inspection::ScheduledEvent;
+use esdb_rollout::event::{CancelRequested, Reason, Run, UpdateRequested, Window};
 use esdb_rollout::lease::LEASE;
 use esdb_rollout::notify::{
     Addressee, Incident, Message, NotTaken, Notifier, Receiver, TrialOutcome, ask_workers, look_out_for_aws,
@@ -27,14 +28,11 @@ use esdb_rollout::notify::{
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::sim::world::World;
-use esdb_rollout::update::event::{CancelRequested, Reason, UpdateRequested, Window};
-use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{
     AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws, look_for_events_of_aws,
 };
 use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
-use esdb_rollout_rig::with_group_access;
-use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, with_group_access};
 use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;

@@ -18,14 +18,15 @@ use std::path::{Path, PathBuf};
 
 use esdb_rollout::domain::ids::{Revision, StreamName, UpdateId};
 use esdb_rollout::domain::time::Moment;
+use esdb_rollout::lifecycle::state::Recorded;
 use esdb_rollout::ports::StoredEvent;
 use esdb_rollout::sim::model::Record;
 use esdb_rollout::sim::projections::{Run, Script};
-use esdb_rollout::update::state::Recorded;
 use esdb_rollout::views::progress::Progress;
 use esdb_rollout::views::spans;
-use esdb_rollout_core::aggregate::{History, Spec};
 use esdb_rollout_core::codec::decode;
+use esdb_rollout_core::event::Spec;
+use esdb_rollout_core::update::History;
 use serde_json::{Value, json};
 use uuid::Uuid;
 

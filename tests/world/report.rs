@@ -16,9 +16,9 @@ use esdb_rollout::ports::StoredEvent;
 use esdb_rollout::report::render;
 use esdb_rollout::views::operation::cannot_roll_back;
 use esdb_rollout::views::timeline::Line;
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::codec::decode;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_core::update::History;
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -85,7 +85,7 @@ fn report(events: &[Value]) -> String {
     let update = UpdateId::from_stream(&StreamName::from(STREAM)).unwrap();
     let at = history.recorded().last().unwrap().at + jiff::SignedDuration::from_secs(5);
     render(
-        &Account::in_history(update, &history, &Heard::default(), at),
+        &UpdateStatus::in_history(update, &history, &LiveObservations::default(), at),
         &history,
         at,
         Some(&TimeZone::get("Europe/Madrid").unwrap()),

@@ -11,15 +11,14 @@ use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::codec::{encode_admission, encode_facts};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
-use esdb_rollout::exit::Exit;
-use esdb_rollout::ports::{Expected, NewEvent};
-use esdb_rollout::update::event::{
-    Admission, AdmissionEvent, CancelRequested, Event, Reason, UpdateAccepted, WorkerAssigned,
+use esdb_rollout::event::{
+    Admission, AdmissionEvent, CancelRequested, Event, Reason, Run, UpdateAccepted, WorkerAssigned,
 };
-use esdb_rollout::update::state::End;
-use esdb_rollout::update::task::Run;
+use esdb_rollout::exit::Exit;
+use esdb_rollout::lifecycle::state::End;
+use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::views::article::status_document;
-use esdb_rollout::views::trouble::{Account, Heard};
+use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms, read_all, read_history};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::{Value, json};
@@ -386,7 +385,7 @@ async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
 
 async fn status(rig: &Rig) -> String {
     let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
-    Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string()
+    UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), rig.clock.wall()).to_string()
 }
 
 /// Appends request number `n`, and waits until it has ended and released its cluster.

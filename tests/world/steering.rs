@@ -8,10 +8,10 @@ use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::domain::catch_up::DataKept;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
+use esdb_rollout::event::*;
 use esdb_rollout::exit::Exit;
+use esdb_rollout::lifecycle::state::{Body, End, Recorded, State, Step};
 use esdb_rollout::sim::model::Fault;
-use esdb_rollout::update::event::*;
-use esdb_rollout::update::state::{Body, End, Recorded, State, Step};
 use esdb_rollout::worker::{Stop, read_all};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
@@ -187,7 +187,7 @@ async fn data_loss_aborts_a_rollback_requested_earlier() {
 
     // Request the rollback once the node has started, before its data loss is known.
     let has_started = |state: &State| {
-        state.in_hand.as_ref().is_some_and(|current| current.node == "esdb-2".into() && current.step == Step::Started)
+        state.current.as_ref().is_some_and(|current| current.node == "esdb-2".into() && current.step == Step::Started)
     };
     while !has_started(rig.read().await.state()) {
         tokio::time::sleep(Duration::from_millis(100)).await;

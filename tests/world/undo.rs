@@ -7,13 +7,13 @@ use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::steer::follow_up::RetryArgs;
 use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
+use esdb_rollout::event::{ApprovalGranted, CancelRequested, PauseRequested};
 use esdb_rollout::exit::Exit;
+use esdb_rollout::lifecycle::state::End;
 use esdb_rollout::ports::{Expected, NewEvent};
-use esdb_rollout::update::event::{ApprovalGranted, CancelRequested, PauseRequested};
-use esdb_rollout::update::state::End;
-use esdb_rollout::views::trouble::{Account, Heard};
+use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout::worker::{Stop, read_history};
-use esdb_rollout_core::aggregate::follow_up::{Instruction, Recent, RecentUpdate, Verb};
+use esdb_rollout_core::update::follow_up::{Instruction, Recent, RecentUpdate, Verb};
 use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -107,9 +107,9 @@ async fn only_follow_up(rig: &Rig) -> Rig {
     all.remove(0)
 }
 
-async fn account(rig: &Rig) -> Account {
+async fn account(rig: &Rig) -> UpdateStatus {
     let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
-    Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall())
+    UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), rig.clock.wall())
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

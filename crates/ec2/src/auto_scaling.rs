@@ -52,10 +52,11 @@ fn launch_source(group: &AutoScalingGroup) -> Option<LaunchSource> {
 }
 
 fn group(name: &str, found: &AutoScalingGroup) -> Result<Group, FleetError> {
-    let mut group = Group::default();
-    group.name = name.to_owned();
-    group.suspended =
-        found.suspended_processes().iter().filter_map(|process| non_empty(&process.process_name)).collect();
+    let mut group = Group {
+        name: name.to_owned(),
+        suspended: found.suspended_processes().iter().filter_map(|process| non_empty(&process.process_name)).collect(),
+        ..Group::default()
+    };
 
     for member in found.instances() {
         let unreadable =
@@ -99,10 +100,12 @@ fn status_checks(found: &InstanceStatus) -> StatusChecks {
     };
     let state = found.instance_state.as_ref().and_then(|state| state.name.as_ref());
 
-    let mut checks = StatusChecks::default();
-    checks.state = state.map_or(InstanceState::Unrecognized, state_of);
-    checks.instance = summary(&found.instance_status);
-    checks.system = summary(&found.system_status);
+    let mut checks = StatusChecks {
+        state: state.map_or(InstanceState::Unrecognized, state_of),
+        instance: summary(&found.instance_status),
+        system: summary(&found.system_status),
+        ..StatusChecks::default()
+    };
     let ebs = found.attached_ebs_status.as_ref().and_then(|ebs| ebs.status.as_ref());
     checks.ebs = ebs.map(|status| status.as_str().to_owned());
     let application = found.application_status.as_ref().and_then(|application| application.status.as_ref());
@@ -122,14 +125,14 @@ fn attached_volume(volume: &Volume, attachment: &VolumeAttachment, instance: &In
     let device = devices.find(|device| device.volume_id == volume.volume_id);
     let is_deleted = attachment.delete_on_termination.or(device.and_then(|device| device.delete_on_termination));
 
-    let mut attached = AttachedVolume::default();
-    attached.id = volume.volume_id().unwrap_or_default().to_owned();
-    attached.instance = instance.instance_id().unwrap_or_default().into();
-    attached.size_gib = volume.size.and_then(|size| u64::try_from(size).ok()).unwrap_or_default();
-    attached.is_root = attachment.device.is_some() && attachment.device == instance.root_device_name;
-    // A missing value must not count as a volume that survives.
-    attached.delete_on_termination = is_deleted.unwrap_or(true);
-    attached
+    AttachedVolume {
+        id: volume.volume_id().unwrap_or_default().to_owned(),
+        instance: instance.instance_id().unwrap_or_default().into(),
+        size_gib: volume.size.and_then(|size| u64::try_from(size).ok()).unwrap_or_default(),
+        is_root: attachment.device.is_some() && attachment.device == instance.root_device_name,
+        // A missing value must not count as a volume that survives.
+        delete_on_termination: is_deleted.unwrap_or(true),
+    }
 }
 
 impl Ec2Fleet {

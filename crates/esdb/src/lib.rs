@@ -46,6 +46,3 @@ pub use projections::{ProjectionStatus, ProjectionText, Projections, Projections
 pub use store::EventStoreLog;
 pub use transport::{CertificateRejection, Transport, TransportProbe};
 pub use users::Account;
-
-// The name under which this type was first released.
-pub use self::ClientConfigError as ConfigError;

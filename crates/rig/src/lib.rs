@@ -16,18 +16,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Spec;
 use esdb_rollout_core::codec::{Writer, encode_command};
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::ids::{Address, ClusterName, Incarnation, UpdateId, WorkerName};
 use esdb_rollout_core::domain::quorum::Voters;
+use esdb_rollout_core::event::{Event, Kind, Spec, UpdateRequested};
+use esdb_rollout_core::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
+use esdb_rollout_core::lifecycle::observed::Policy;
+use esdb_rollout_core::lifecycle::state::{Body, Recorded};
+use esdb_rollout_core::plan::Waiver;
 use esdb_rollout_core::ports::{Clock, ClusterAdmin, EventLog, Expected, Fleet, SystemClock};
-use esdb_rollout_core::update::event::{Event, Kind, UpdateRequested};
-use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
-use esdb_rollout_core::update::observed::Policy;
-use esdb_rollout_core::update::plan::Waiver;
-use esdb_rollout_core::update::state::{Body, Recorded, State};
 use esdb_rollout_sim::model::{ExpectedRevision, Fault, WorldConfig, Write, WriteOutcome};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Shape, SimWorld, World};
@@ -270,11 +269,6 @@ impl Rig {
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
         ended
-    }
-
-    /// [`Self::run_to_end`], for a test of the released fold.
-    pub async fn run(&self, request: UpdateRequested, limit: Duration) -> (Vec<Recorded>, State) {
-        self.run_to_end(request, limit).await.released()
     }
 }
 

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{InstanceId, Revision, StreamName, UpdateId};
@@ -15,6 +14,7 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{Done, Fleet, FleetError, StoredEvent};
+use esdb_rollout_core::update::History;
 use esdb_rollout_sim::model::{Reachability, Record};
 use esdb_rollout_sim::world::{SimWorld, World};
 use esdb_rollout_worker::WorkerError;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::time::Moment;
-use esdb_rollout_core::update::state::{Recorded, State};
+use esdb_rollout_core::lifecycle::state::Recorded;
 use esdb_rollout_worker::read_update;
 use tokio::time::{Instant, sleep};
 
@@ -49,11 +49,6 @@ impl Rig {
             self.refresh(&mut snapshot).await;
         }
         snapshot
-    }
-
-    /// [`Self::until_end`], for a test of the released fold.
-    pub async fn ended(&self, limit: Duration) -> (Vec<Recorded>, State) {
-        self.until_end(limit).await.released()
     }
 
     async fn read_after_count(&self, event_type: &str, times: usize) -> Snapshot {

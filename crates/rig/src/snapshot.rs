@@ -3,12 +3,11 @@
 use std::fmt;
 use std::ops::Deref;
 
-use esdb_rollout_core::aggregate::History;
-use esdb_rollout_core::update::event::{Event, UpdateCancelled, UpdateCompleted, UpdateFailed, UpdateRejected};
-use esdb_rollout_core::update::lifecycle::verdict_word;
-use esdb_rollout_core::update::state::{End, Recorded, State, fold};
+use esdb_rollout_core::event::{Event, UpdateCancelled, UpdateCompleted, UpdateFailed, UpdateRejected};
+use esdb_rollout_core::lifecycle::state::{End, Recorded};
+use esdb_rollout_core::update::History;
 use esdb_rollout_views::timeline::Line;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use serde_json::{Value, json};
 
 use super::{Rig, lines};
@@ -53,7 +52,7 @@ impl Snapshot {
 
     /// The `verdict` of the JSON status, such as `completed` or `parked`.
     pub fn verdict(&self) -> &'static str {
-        verdict_word(self.state())
+        self.state().verdict().name()
     }
 
     #[track_caller]
@@ -103,7 +102,7 @@ impl Snapshot {
 
     /// The JSON status, derived from the stream alone.
     pub fn status(&self) -> Value {
-        json!(Account::in_history(self.rig.update, self, &Heard::default(), self.rig.clock.wall()))
+        json!(UpdateStatus::in_history(self.rig.update, self, &LiveObservations::default(), self.rig.clock.wall()))
     }
 
     /// The codes of the update's warnings.
@@ -116,7 +115,7 @@ impl Snapshot {
         lines(self.recorded())
     }
 
-    /// The type and node of each event of a released type, one on each line.
+    /// The type and node of each event, one on each line.
     pub fn outline(&self) -> String {
         let line = |event: &Event| match event.node() {
             Some(node) => format!("{} {node}\n", event.type_name()),
@@ -127,11 +126,6 @@ impl Snapshot {
 
     pub fn into_history(self) -> History {
         self.history
-    }
-
-    /// The events and their state, as the released `decode` and `fold` give them.
-    pub(crate) fn released(&self) -> (Vec<Recorded>, State) {
-        (self.recorded().to_vec(), fold(self.recorded()))
     }
 
     #[track_caller]

@@ -8,7 +8,7 @@
 //! | folder | contents |
 //! | --- | --- |
 //! | `render/` | screens and documents: the status, the plan and the history |
-//! | `advice/` | what an operator should know and do: notices, steps, and the `Account` that has them all |
+//! | `advice/` | what an operator should know and do: notices, steps, and the `UpdateStatus` that has them all |
 //! | `summary/` | how far an update is: `Progress` |
 //! | `observed/` | facts from a poll of the cluster, and from the worker's heartbeats |
 //! | `recorded/` | facts from the update's stream, such as what it waits for |
@@ -19,7 +19,7 @@
 //! Facts come from the fields of events, except in [`old_streams`]. A view may add notes to a stored message, or
 //! rebuild an outdated one from fields, but never edits its text.
 
-use esdb_rollout_core::{aggregate, domain, foreground, lease, update};
+use esdb_rollout_core::{domain, event, foreground, lease, lifecycle, update};
 
 mod advice;
 mod observed;
@@ -48,9 +48,4 @@ pub mod status {
     pub use crate::recorded::{operator_actions, update_state, why};
     pub use crate::summary::progress;
     pub use crate::text::codes::is_of_the_cluster;
-}
-
-pub mod verdict {
-    pub use crate::render::plan::verdict::PlanVerdict;
-    pub use crate::summary::verdict::Verdict;
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::aggregate::History;
 use crate::domain::ids::*;
 use crate::domain::time::Moment;
+use crate::event::*;
+use crate::lifecycle::state::{Body, Recorded};
 use crate::summary::progress::Progress;
-use crate::update::event::*;
-use crate::update::state::{Body, Recorded};
+use crate::update::History;
 
 pub const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xabc));
 

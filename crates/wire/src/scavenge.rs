@@ -85,11 +85,12 @@ struct StartQuery {
 }
 
 async fn start(State(node): State<Node>, Query(query): Query<StartQuery>, headers: HeaderMap) -> Response {
-    let mut options = Scavenge::default();
-    options.throttle_percent = query.throttle_percent;
-    options.threads = query.threads;
-    options.threshold = query.threshold.and_then(|threshold| threshold.try_into().ok());
-    options.all_chunks = query.threshold.is_some_and(i32::is_negative);
+    let options = Scavenge {
+        throttle_percent: query.throttle_percent,
+        threads: query.threads,
+        threshold: query.threshold.and_then(|threshold| threshold.try_into().ok()),
+        all_chunks: query.threshold.is_some_and(i32::is_negative),
+    };
 
     let is_multi_threaded = query.threads.is_some_and(|threads| threads > 1);
     let is_throttled = query.throttle_percent.is_some_and(|percent| percent != 100);

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use crate::ClusterHandle;
-use crate::aggregate::{Disruption, ResolvedSpec};
 use crate::domain::auto_scaling::{
     Group, GroupAccess, GroupInspection, GroupSurvey, HealthProblem, LaunchSource, protects_members,
 };
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::inspection::{Ec2Answer, Unanswered};
+use crate::lifecycle::limits::EC2_CALL_TIMEOUT;
+use crate::lifecycle::observed::Survey;
+use crate::plan::{Disruption, ResolvedSpec};
 use crate::ports::{CallClass, Fleet, FleetError};
-use crate::update::limits::EC2_CALL_TIMEOUT;
-use crate::update::observed::Survey;
 
 /// Runs a read-only call, with a timeout.
 async fn query<T>(call: impl Future<Output = Result<T, FleetError>>) -> Ec2Answer<T> {

@@ -1,12 +1,12 @@
 //! The worker's retry delays and backoff.
 //!
 //! The aggregate decides when a failed stop, start or other call of an update is retried, with the limits in
-//! [`crate::update::limits`]. The adapters have their own backoff for retries within a single call.
+//! [`crate::lifecycle::limits`]. The adapters have their own backoff for retries within a single call.
 
 use std::time::Duration;
 
 use crate::domain::ids::InstanceId;
-use crate::update::limits::spread;
+use crate::lifecycle::limits::spread;
 
 /// The delay before a failed event store call is retried. It is constant because the event store client has already
 /// spent several seconds retrying with exponential backoff and jitter.

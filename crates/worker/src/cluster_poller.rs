@@ -16,9 +16,9 @@ use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::membership::Gossip;
 use crate::domain::time::Moment;
+use crate::event::{PlannedMember, Role};
+use crate::lifecycle::limits::NODE_CALL_TIMEOUT;
 use crate::ports::{Clock, ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
-use crate::update::event::{PlannedMember, Role};
-use crate::update::limits::NODE_CALL_TIMEOUT;
 
 /// How much longer than the fastest node a poll waits for each of the others. A stopped instance never responds, not even
 /// with an error.
@@ -75,10 +75,7 @@ impl ClusterPoller {
             }
         }
 
-        let mut latest = ClusterPoll::default();
-        latest.voters = voters;
-        latest.region = region;
-        latest.uses_tls = admin.uses_tls();
+        let latest = ClusterPoll { voters, region, uses_tls: admin.uses_tls(), ..ClusterPoll::default() };
         Self { seeds, configured, names, admin, latest, polled_at: None }
     }
 

@@ -8,9 +8,8 @@ use uuid::Uuid;
 
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
 use crate::domain::reason::Code;
+use crate::event::{CommandTerms, DeclaredRestart, OnRestartTimeout, Reason, RestartKind, Role, Run};
 use crate::ports::EventLog;
-use crate::update::event::{CommandTerms, DeclaredRestart, OnRestartTimeout, Reason, RestartKind, Role};
-use crate::update::task::Run;
 
 /// The configured timeout and restart behaviour of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Reads the data losses and doubts that bind a cluster's next update.
 
-use crate::aggregate::ResolvedSpec;
 use crate::codec::Admissions;
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::ClusterName;
+use crate::plan::ResolvedSpec;
 use crate::ports::{EventLog, ReadError};
 use crate::store::{RECENT_UPDATES, UNTIMED, fold_aggregate, read_recent_admissions};
 

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec::free_text;
 use crate::domain::ids::{ClusterName, Revision, StreamName};
+use crate::event::window::date;
 use crate::ports::{EventLog, ReadError};
-use crate::update::window::date;
 use crate::views::quoted;
 
 /// The event type of a [`Freeze`].

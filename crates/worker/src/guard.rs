@@ -25,12 +25,12 @@ use super::sleep_watch::{ClockJump, ClockReading, SleepWatch};
 use super::slots::WorkerSlots;
 use super::store::read_longest_copy;
 use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
-use crate::aggregate::{StoppedInstances, has_leftover_tag};
 use crate::domain::ids::ClusterName;
 use crate::domain::instance::{FENCE_TAG, FenceValue, Instance};
+use crate::lifecycle::action::Call;
+use crate::lifecycle::limits::RECOVERY_START_AFTER;
 use crate::ports::{FleetError, Wanted};
-use crate::update::action::Call;
-use crate::update::limits::TICKET_AFTER;
+use crate::update::{StoppedInstances, has_leftover_tag};
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -52,7 +52,10 @@ pub(super) async fn run(
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let was_suspended = matches!(sleep_watch.check(&*worker.clock), Some(ClockJump::Suspend(_)));
-        if was_suspended || writes_fail_for(&worker, &beats) < TICKET_AFTER || may_serve_others(&worker, &beats).await {
+        if was_suspended
+            || writes_fail_for(&worker, &beats) < RECOVERY_START_AFTER
+            || may_serve_others(&worker, &beats).await
+        {
             stopped = StoppedInstances::default();
             continue;
         }

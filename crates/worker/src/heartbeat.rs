@@ -16,10 +16,10 @@ use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::last_error::LastError;
 use crate::lease::{Elders, HEARTBEAT_EVERY};
+use crate::lifecycle::limits::ACT_WINDOW;
+use crate::lifecycle::state::round_ms;
 use crate::locks::lock_if_restricted;
 use crate::ports::{AppendError, Expected, StoredEvent};
-use crate::update::limits::ACT_WINDOW;
-use crate::update::state::round_ms;
 
 /// How often the heartbeat stream's lock is checked, because an admin may run `init` while the worker is running.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);

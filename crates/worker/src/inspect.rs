@@ -6,19 +6,18 @@ use std::time::Duration;
 use super::ClusterHandle;
 use super::store::{UNTIMED, read_update, recent_admissions};
 use super::survey::SurveyRequest;
-use crate::aggregate::Operation;
 use crate::codec::decode;
 use crate::concurrent::{describe_each, read_each};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
 use crate::domain::reason::Code;
+use crate::event::{NodeResult, Operation, Reason, UpdateRequested};
+use crate::lifecycle::limits::NODE_CALL_TIMEOUT;
+use crate::lifecycle::observed::{PastChange, Survey, SurveyedMember};
+use crate::lifecycle::state::fold;
+use crate::plan::failed_check;
 use crate::ports::{ClusterAdmin, EventLog, NodeError, ReadError};
-use crate::update::event::{NodeResult, Reason, UpdateRequested};
-use crate::update::limits::NODE_CALL_TIMEOUT;
-use crate::update::observed::{PastChange, Survey, SurveyedMember};
-use crate::update::plan::failed_check;
-use crate::update::state::fold;
 
 /// The number of past updates used to estimate durations. It is small because machines and load change, and because
 /// planning should not wait for long reads.

@@ -4,7 +4,7 @@
 //! This crate depends only on the pure modules and the ports, never on a specific adapter. A wake-up carries no data:
 //! whatever woke a driver, it reads new events, observes, and decides again.
 
-use esdb_rollout_core::{aggregate, codec, domain, foreground, lease, ports, update};
+use esdb_rollout_core::{codec, domain, event, foreground, lease, lifecycle, plan, ports, update};
 use esdb_rollout_views as views;
 
 mod auto_scaling;
@@ -58,9 +58,9 @@ use crate::codec::Writer;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
+use crate::lifecycle::observed::Policy;
 use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet, ReadError};
 use crate::scope::Scope;
-use crate::update::observed::Policy;
 
 pub use cluster_poller::ClusterPoller;
 pub use commands::{AroundNode, Commands, Job, NoCommands, RunResult, Terms, unknown as unknown_command};
@@ -83,9 +83,6 @@ pub use shared_instances::{Neighbours, neighbours};
 pub use store::{is_deleted, read_all, read_history, read_recent_admissions, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::{first_gossip, instance_at, read_membership, survey_members, survey_with_stale_entries};
-
-// The name under which this type was first released.
-pub use self::WhyQueued as Waits;
 
 /// The configuration and clients of one managed cluster.
 #[derive(Clone)]

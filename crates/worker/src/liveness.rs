@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::heartbeat::{beat_of, heartbeat_of, previous_incarnations};
 use super::store::read_longest_copy;
-use crate::aggregate::History;
 use crate::codec::{WorkerHeartbeat, written_at};
 use crate::domain::ids::{UPDATE_PREFIX, UpdateId};
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
+use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, StoredEvent};
-use crate::update::state::State;
+use crate::update::History;
 use crate::views::hearing::{Hearing, LastBeat};
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 
 /// The number of events at the end of `$all` that are examined for recent writers.
 const RECENT_EVENTS: usize = 10;
@@ -72,10 +72,11 @@ pub async fn read_without_leader(
     clock: &dyn Clock,
     update: UpdateId,
     away: Duration,
-) -> Option<(History, Heard)> {
+) -> Option<(History, LiveObservations)> {
     let (history, responding) = read_longest_copy(log, clock, update).await?;
     let age = last_heartbeat_age(history.state(), log, clock).await;
-    let heard = Heard::with_store_away(away).with_heartbeat_age(age).answered_by(history.state(), &responding);
+    let heard =
+        LiveObservations::with_store_away(away).with_heartbeat_age(age).answered_by(history.state(), &responding);
     Some((history, heard))
 }
 

@@ -11,7 +11,6 @@ use tokio::time::timeout;
 
 use super::ClusterHandle;
 use super::perform::query_node;
-use crate::aggregate::{AcceptedCalls, PeerCallsPoll, WorkloadError, WorkloadList, WorkloadRead};
 use crate::backoff;
 use crate::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use crate::domain::disk::Disk;
@@ -20,10 +19,11 @@ use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::Instance;
 use crate::domain::time::Moment;
 use crate::domain::watch::Answer;
+use crate::event::WorkloadKind;
+use crate::lifecycle::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 use crate::peer_calls::watch_peer_calls;
 use crate::ports::{CallClass, Clock, ClusterAdmin, Fleet, NodeError};
-use crate::update::event::WorkloadKind;
-use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
+use crate::update::{AcceptedCalls, PeerCallsPoll, WorkloadError, WorkloadList, WorkloadRead};
 
 /// Polling intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

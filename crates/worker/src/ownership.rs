@@ -11,11 +11,11 @@ use tokio::time::timeout;
 use crate::domain::ids::{Address, ClusterName, InstanceId, UpdateId};
 use crate::domain::membership::Membership;
 use crate::domain::time::Moment;
+use crate::event::UpdatePlanned;
 use crate::lease::is_of_another_cluster;
+use crate::lifecycle::state::State;
 use crate::ports::Clock;
 use crate::survey::{first_gossip, read_membership, survey_instances};
-use crate::update::event::UpdatePlanned;
-use crate::update::state::State;
 use crate::{ClusterHandle, WorkerError};
 
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);

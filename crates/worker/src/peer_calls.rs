@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
-use crate::aggregate::{AcceptedCalls, PeerCallsPoll};
 use crate::concurrent::read_each;
 use crate::observer::{PollResult, pause};
 use crate::perform::query_node;
 use crate::ports::{Clock, ClusterAdmin};
+use crate::update::{AcceptedCalls, PeerCallsPoll};
 
 /// Runs the poll that is `wanted`, until the task is aborted. A node that does not respond gives no result.
 pub(crate) async fn watch_peer_calls(

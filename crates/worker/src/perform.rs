@@ -1,9 +1,9 @@
 //! Makes a single call to a node or to EC2, with a timeout, and classifies its outcome.
 
 use crate::domain::ids::Address;
+use crate::lifecycle::action::{Again, Call, CallOutcome};
+use crate::lifecycle::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 use crate::ports::{CallClass, ClusterAdmin, Fleet, FleetError, NodeError};
-use crate::update::action::{Again, Call, CallOutcome};
-use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 
 /// Makes one call of the node lifecycle.
 pub(super) async fn perform(call: &Call, admin: &dyn ClusterAdmin, fleet: &dyn Fleet) -> CallOutcome {

@@ -6,16 +6,16 @@ use super::driver::Observations;
 use super::store::recent_admissions;
 use super::supersede::{AdmissionDecision, decide_admission};
 use super::{ClusterHandle, Neighbours};
-use crate::aggregate::{ResolvedSpec, Update};
 use crate::data_losses::load_data_losses;
 use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::reason::{self, Code};
+use crate::event::{Reason, UpdateRequested};
+use crate::lifecycle::limits::SURVEY_TIMEOUT;
+use crate::lifecycle::observed::{Observed, StoreSeen, Survey};
+use crate::plan::{Assessment, ResolvedSpec, Waiver};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::survey::{SurveyRequest, environment};
-use crate::update::event::{Reason, UpdateRequested};
-use crate::update::limits::SURVEY_TIMEOUT;
-use crate::update::observed::{Observed, StoreSeen, Survey};
-use crate::update::plan::{Assessment, Waiver};
+use crate::update::Update;
 
 /// The interval at which the observations are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -119,16 +119,16 @@ fn observed_without_lease<'a>(
         instances: &observations.instances,
         fleet_trouble: None,
         intent: None,
-        ticket_called: None,
-        ticket_type: None,
+        recovery_start_called: None,
+        recovery_start_type: None,
         appends_fail_since: None,
         store,
         survey: None,
         policy: &cluster.policy,
         own_instance: None,
         took_over_at: None,
-        ticket_spent: false,
-        ticket_in_vain: false,
+        recovery_start_spent: false,
+        recovery_start_in_vain: false,
         wall,
     }
 }

@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 use super::store::{fold_aggregate, read_all, read_recent_admissions};
 use crate::codec::decode_admission;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
+use crate::event::AdmissionEvent;
 use crate::last_error::LastError;
+use crate::lifecycle::state::End;
 use crate::ports::{Clock, EventLog, Position, ReadError, StoredEvent};
-use crate::update::event::AdmissionEvent;
-use crate::update::state::End;
 
 /// The stream of [`FailuresReviewed`] events.
 pub const REVIEW_STREAM: &str = "updateFailures";

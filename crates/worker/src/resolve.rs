@@ -1,9 +1,9 @@
 //! Resolves a spec's command and a cluster's hooks from the configuration, for planning.
 
-use crate::aggregate::{Disruption, Operation, ResolvedSpec, Spec};
 use crate::commands::{AroundNode, Commands};
 use crate::domain::ids::ClusterName;
-use crate::update::event::{HookNames, RestartKind};
+use crate::event::{HookNames, Operation, RestartKind, Spec};
+use crate::plan::{Disruption, ResolvedSpec};
 
 /// Looks up the spec's command in the configuration. The result says what the command restarts, or why the command is
 /// not allowed.
@@ -22,9 +22,9 @@ pub fn resolve_spec(spec: &Spec, cluster: &ClusterName, commands: &dyn Commands)
 /// The display names of a cluster's hooks, which are safe to show.
 pub fn configured_hooks(cluster: &ClusterName, commands: &dyn Commands) -> HookNames {
     let name = |when| commands.around(cluster, when).map(|run| HookNames::display_name(&run.command));
-    let mut hooks = HookNames::default();
-    hooks.before_node = name(AroundNode::BeforeNode);
-    hooks.after_node = name(AroundNode::AfterNode);
-    hooks.while_out = name(AroundNode::WhileOut);
-    hooks
+    HookNames {
+        before_node: name(AroundNode::BeforeNode),
+        after_node: name(AroundNode::AfterNode),
+        while_out: name(AroundNode::WhileOut),
+    }
 }

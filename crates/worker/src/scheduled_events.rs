@@ -13,8 +13,8 @@ use super::{ClusterHandle, Neighbours, Worker, survey_members};
 use crate::codec::encode_record;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName, StreamName};
 use crate::domain::words::comma_list;
+use crate::event::window::date;
 use crate::ports::{AppendError, EventLog, Expected, ReadError, StoredEvent};
-use crate::update::window::date;
 use crate::views::quoted;
 
 /// The event type of [`AwsEventsSeen`].

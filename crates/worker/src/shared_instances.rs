@@ -8,9 +8,9 @@ use super::ClusterHandle;
 use super::perform::query_node;
 use crate::domain::ids::{Address, ClusterName};
 use crate::domain::reason::Code;
-use crate::update::event::Reason;
-use crate::update::observed::Survey;
-use crate::update::plan::failed_check;
+use crate::event::Reason;
+use crate::lifecycle::observed::Survey;
+use crate::plan::failed_check;
 
 /// The configured node addresses of each of the other clusters.
 pub type Neighbours = BTreeMap<ClusterName, BTreeSet<Address>>;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::aggregate::{History, Update};
 use crate::codec::{Admissions, decode};
 use crate::domain::ids::{Address, ClusterName, Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
+use crate::lifecycle::state::{Recorded, State};
 use crate::ports::{Clock, EventLog, ReadError, StoredEvent};
-use crate::update::state::{Recorded, State};
+use crate::update::{History, Update};
 
 /// The number of events per read. A whole page is held in memory, and each event can be up to 1 MiB.
 const PAGE: usize = 100;

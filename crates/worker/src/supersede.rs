@@ -4,13 +4,13 @@
 //! the request, so no state is kept in memory. Only one request can wait in this way; others are rejected.
 
 use super::store::read_update;
-use crate::aggregate::Activity;
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
 use crate::domain::reason::Code;
+use crate::event::{CancelRequested, Event, Reason, UpdateRequested};
+use crate::lifecycle::state::{Body, Recorded, State, fold};
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::event::{CancelRequested, Event, Reason, UpdateRequested};
-use crate::update::state::{Body, Recorded, State, fold};
+use crate::update::Activity;
 
 /// The maximum number of claims on one update. A new claim is possible only after the previous request is cancelled.
 const CLAIMS_MAX: usize = 32;
@@ -180,7 +180,7 @@ pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequest
     }
 
     let current_node = previous
-        .in_hand
+        .current
         .as_ref()
         .filter(|current| !current.rolling_back && Activity::of(current).is_under_way())
         .map(|current| &current.node);

@@ -8,16 +8,15 @@ use super::ClusterHandle;
 use super::inspect::started_with;
 use super::perform::query_node;
 use super::survey::{SurveyRequest, fleet_failed};
-use crate::aggregate::Operation;
 use crate::concurrent::read_each;
 use crate::domain::capacity::WantedPlace;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::survey_details::SurveyDetails;
+use crate::event::{Operation, UpdateRequested};
+use crate::lifecycle::observed::Survey;
+use crate::plan::may_scale_down;
 use crate::ports::NodeError;
-use crate::update::event::UpdateRequested;
-use crate::update::observed::Survey;
-use crate::update::plan::may_scale_down;
 
 /// The lifetime of the reservations in a dry run. It matters only if an endpoint executes the dry run by mistake.
 const DRY_RUN_LIFETIME: Duration = Duration::from_secs(3600);

@@ -6,7 +6,6 @@ use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::error::ErrorKind;
 
-use crate::aggregate::{CanarySpec, Operation, ProbeSpec, Spec};
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::cli::args::duration::duration;
@@ -14,7 +13,7 @@ use crate::cli::args::request::RequestArgs;
 use crate::cli::output::print::note;
 use crate::config::Config;
 use crate::domain::scavenge::Scavenge;
-use crate::update::task::Run;
+use crate::event::{CanarySpec, Operation, ProbeSpec, Run, Spec};
 
 const SCAVENGE_OPTIONS: &str =
     "--throttle, --threshold and --threads apply only to a scavenge; add --strategy scavenge, or omit them";

@@ -8,11 +8,10 @@ use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use serde_json::{Value, json};
 
-use crate::aggregate::Spec;
 use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::codec::ParsedRequest;
 use crate::config::Config;
-use crate::update::event::UpdateRequested;
+use crate::event::{Spec, UpdateRequested};
 
 /// Names and values that need quoting.
 fn text() -> impl Strategy<Value = String> {

@@ -10,7 +10,6 @@ use clap::{Args, builder::TypedValueParser};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::aggregate::Operation;
 use crate::app::failure::Failure;
 use crate::app::names::update_id;
 use crate::app::request::{Submission, UniqueFields, Waived, finalize, from_document, parse_waiver};
@@ -20,10 +19,10 @@ use crate::cli::args::operation::strategy_parser;
 use crate::config::{Config, text};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::words::list_items;
+use crate::event::window::{check, with_short_names};
+use crate::event::{Gate, OnFailure, OnSilentNode, Operation, UpdateRequested, Window};
+use crate::plan::waiver_refusal;
 use crate::ports::{Clock, SystemClock};
-use crate::update::event::{Gate, OnFailure, OnSilentNode, UpdateRequested, Window};
-use crate::update::plan::waiver_refusal;
-use crate::update::window::{check, with_short_names};
 
 /// The description of `--from` in the help of `start` and `plan`.
 pub const FROM_HELP: &str = "\

@@ -9,9 +9,6 @@ use crate::config::{Config, DEFAULT_MAX_CONCURRENT, default_worker_name};
 use crate::domain::ids::{InstanceId, WorkerName};
 use crate::worker::Limits;
 
-/// The value of an omitted `--max-concurrent-updates`. The released field cannot become an `Option`.
-const NO_OWN_LIMIT: usize = usize::MAX;
-
 /// Options of `worker`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -38,9 +35,8 @@ pub struct WorkerArgs {
     #[arg(long, env = "ESDB_ROLLOUT_WORKER_NAME")]
     pub name: Option<String>,
     /// Maximum number of updates that this worker runs at once [default: the store's max_concurrent_updates]
-    #[arg(default_value_t = NO_OWN_LIMIT, hide_default_value = true)]
     #[arg(long, value_name = "N", value_parser = at_least_one, env = "ESDB_ROLLOUT_MAX_CONCURRENT_UPDATES")]
-    pub max_concurrent_updates: usize,
+    pub max_concurrent_updates: Option<usize>,
     /// Start no new update after N consecutive failures (1 to 20) [default: no limit]
     #[arg(long, value_name = "N", value_parser = up_to_twenty)]
     pub stop_after_failures: Option<usize>,
@@ -64,7 +60,7 @@ impl WorkerArgs {
     /// Returns the worker's concurrency and failure limits.
     pub fn limits(&self, config: &Config) -> Limits {
         let fleet = config.store.as_ref().map_or(DEFAULT_MAX_CONCURRENT, |s| s.max_concurrent_updates);
-        let own = if self.max_concurrent_updates == NO_OWN_LIMIT { fleet } else { self.max_concurrent_updates };
+        let own = self.max_concurrent_updates.unwrap_or(fleet);
         Limits { own, fleet, failures: self.stop_after_failures }
     }
 }

@@ -1,4 +1,4 @@
-//! The option `--yes` of the control commands, whose released structs cannot hold it.
+//! The option `--yes` of the control commands, which is declared once for all of them.
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 

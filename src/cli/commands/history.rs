@@ -3,7 +3,6 @@
 use clap::Args;
 use serde_json::json;
 
-use crate::aggregate::History;
 use crate::app::failure::Failure;
 use crate::app::names::update_id;
 use crate::app::tracked::no_such_update;
@@ -13,6 +12,7 @@ use crate::codec::decode;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, StoredEvent};
+use crate::update::History;
 use crate::views::timeline;
 use crate::worker::read_all;
 

@@ -16,7 +16,7 @@ use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, Position, StoredEvent};
 use crate::views::screen::Screen;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::checkpoint;
 
 /// How many write conflicts `init` retries. A conflict means that another `init` or a worker wrote a checkpoint.
@@ -235,7 +235,7 @@ pub(crate) fn request_row(tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {
         tracked.update.to_string(),
         state.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
         request.map_or("unreadable".into(), |request| request.cluster.to_string()),
-        tracked.account(&Heard::default(), clock).progress.what(),
+        tracked.account(&LiveObservations::default(), clock).progress.what(),
         request.and_then(|request| request.by.clone()).unwrap_or_default(),
     ]
 }

@@ -26,11 +26,11 @@ use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::domain::words::count;
 use crate::exit::Exit;
+use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::state::State;
 use crate::views::progress::Progress;
 use crate::views::screen::{Form, Screen, Text, ago};
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::views::update_state::UpdateState;
 use crate::views::{plain, short_seconds};
 use crate::worker::{heir, read_recent_admissions};
@@ -101,7 +101,7 @@ pub async fn execute(
     let mut accounts = listed.accounts(&ClusterPolls { config, clients, clock }, log).await?;
     for tracked in rejected {
         if accounts.iter().all(|known| known.progress.update != tracked.update) {
-            insert(tracked.account(&Heard::default(), clock), &mut accounts);
+            insert(tracked.account(&LiveObservations::default(), clock), &mut accounts);
         }
     }
 
@@ -235,7 +235,7 @@ impl UpdateList {
 
     /// Returns the status of each update, including the health of its lease holder. A cluster is polled only if one of
     /// its updates has a problem.
-    async fn accounts(&self, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Vec<Account>, Failure> {
+    async fn accounts(&self, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Vec<UpdateStatus>, Failure> {
         let clock = polls.clock;
         let states: Vec<&State> = self.updates.iter().map(|tracked| tracked.state()).collect();
         let mut liveness = of_workers(log, clock, &states).await;
@@ -276,9 +276,9 @@ impl UpdateList {
 }
 
 /// Inserts an update among those of its cluster, keeping them ordered newest first.
-fn insert(update: Account, accounts: &mut Vec<Account>) {
-    let same_cluster = |other: &Account| other.progress.cluster == update.progress.cluster;
-    let is_earlier = |other: &Account| other.progress.requested_at < update.progress.requested_at;
+fn insert(update: UpdateStatus, accounts: &mut Vec<UpdateStatus>) {
+    let same_cluster = |other: &UpdateStatus| other.progress.cluster == update.progress.cluster;
+    let is_earlier = |other: &UpdateStatus| other.progress.requested_at < update.progress.requested_at;
 
     if let Some(first_earlier) = accounts.iter().position(|other| same_cluster(other) && is_earlier(other)) {
         accounts.insert(first_earlier, update);
@@ -310,7 +310,7 @@ fn state(update: &Progress, form: Form) -> String {
 }
 
 /// The table, and below it the updates that need attention.
-pub(crate) fn screen(accounts: &[Account], form: Form, now: Timestamp) -> Screen {
+pub(crate) fn screen(accounts: &[UpdateStatus], form: Form, now: Timestamp) -> Screen {
     let updates = accounts.iter().map(|account| &account.progress);
     let mut screen = match form {
         Form::Full => Screen::of_table(
@@ -335,7 +335,7 @@ pub(crate) fn screen(accounts: &[Account], form: Form, now: Timestamp) -> Screen
 }
 
 /// An update's lines below the table: its start time, its task's failure, its alerts, and the next steps.
-fn attention_lines(account: &Account, form: Form) -> Vec<Text> {
+fn attention_lines(account: &UpdateStatus, form: Form) -> Vec<Text> {
     let problem = account.problem();
     let mut lines = Vec::new();
     if account.progress.state() == UpdateState::Scheduled

@@ -49,7 +49,7 @@ pub struct NodesArgs {
 }
 
 pub(crate) async fn run(args: &NodesArgs, config: &Config, clock: &SystemClock) -> Result<Exit, Failure> {
-    let clusters = selected_clusters(args, &config)?;
+    let clusters = selected_clusters(args, config)?;
 
     let shared = Arc::new((Mutex::new(()), clock.clone()));
     // The clients of each cluster cost CPU time, so each has its own task.

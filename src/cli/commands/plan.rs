@@ -21,14 +21,14 @@ use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, print, print_screen};
 use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
+use crate::event::Reason;
 use crate::exit::Exit;
+use crate::lifecycle::limits::SURVEY_TIMEOUT;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Reason;
-use crate::update::limits::SURVEY_TIMEOUT;
+use crate::views::plan::PlanVerdict;
 use crate::views::plan::{PlanView, Usage};
 use crate::views::quoted;
 use crate::views::screen::{Form, Screen};
-use crate::views::verdict::PlanVerdict;
 
 /// Interval between progress messages. Observing a responsive cluster takes less time than this.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -128,8 +128,8 @@ pub(crate) async fn show(
     let spec = &request.spec;
     let verbose = args.verbose;
 
-    let local_refusal = commands.local_refusal(&spec, &request.cluster, log, &*clock).await;
-    let warnings = if local_refusal.is_some() { Vec::new() } else { commands.local_warnings(&spec, &request.cluster) };
+    let local_refusal = commands.local_refusal(spec, &request.cluster, log, &*clock).await;
+    let warnings = if local_refusal.is_some() { Vec::new() } else { commands.local_warnings(spec, &request.cluster) };
     let no_worker = async {
         if standing_worker { missing_worker(log, &*clock, &request.cluster, note).await } else { local_refusal }
     };
@@ -150,10 +150,10 @@ pub(crate) async fn show(
         note(&format!("warning: {warning}{gap}"));
     }
 
-    let is_ready = match plan.verdict() {
+    let is_ready = match plan.verdict {
         PlanVerdict::Ready => true,
         PlanVerdict::ReadyWithWarnings => !args.strict,
-        PlanVerdict::Refused | PlanVerdict::Other => false,
+        PlanVerdict::Refused => false,
     };
     let printed = match args.output {
         Output::Table => {
@@ -288,8 +288,8 @@ pub fn cluster_of<'a>(submission: &Submission, config: &'a Config) -> Result<&'a
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::Spec;
     use crate::cli::args::output::JSON_HELP;
+    use crate::event::Spec;
 
     #[test]
     fn the_help_of_the_json_outputs_names_every_option() {

@@ -176,7 +176,7 @@ fn selected_clusters<'a>(
 
     let mut names = BTreeSet::new();
     for typed in &args.cluster {
-        let name = cluster_or_only(Some(typed), &config)?;
+        let name = cluster_or_only(Some(typed), config)?;
         if !configured.contains_key(&name) {
             return Err(Failure::usage(format!("cluster {name} is not configured; correct --cluster")));
         }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::Args;
 
 use self::display::RehearsalDisplay;
-use crate::aggregate::{Operation, Spec};
 use crate::app::failure::Failure;
 use crate::cli::args::duration::duration;
 use crate::cli::args::operation::{OperationArgs, SafeguardArgs, strategy_parser};
@@ -20,12 +19,11 @@ use crate::cli::output::format::Output;
 use crate::cli::output::print::{print, print_screen};
 use crate::cli::output::{log_lines, terminal};
 use crate::domain::ids::InstanceType;
+use crate::event::{OnFailure, OnSilentNode, Operation, Spec};
 use crate::exit::{self, Exit};
 use crate::rehearsal::{
-    Asides, Folder, Options, Reading, RehearsalError, RehearsalProgress, START_TYPE, StageError, UPGRADE, VERSION,
-    Wishes,
+    Asides, Folder, Options, RehearsalError, RehearsalProgress, START_TYPE, SimOptions, StageError, UPGRADE, VERSION,
 };
-use crate::update::event::{OnFailure, OnSilentNode};
 use crate::views::screen::Form;
 
 /// Options of `rehearse`.
@@ -167,7 +165,7 @@ pub(crate) async fn execute(args: &RehearseArgs) -> Result<Exit, Failure> {
     }
 
     let options = Options {
-        wishes: wishes(args),
+        sim_options: sim_options(args),
         spec: args.spec()?,
         on_failure: args.on_failure,
         on_silent_node: args.on_silent_node,
@@ -182,8 +180,7 @@ pub(crate) async fn execute(args: &RehearseArgs) -> Result<Exit, Failure> {
     terminal::abbreviate_ids(form == Form::Short);
     let asides = Asides::default();
     let mut display = RehearsalDisplay::new(form, args.output, asides.clone());
-    let mut show_progress =
-        |progress: RehearsalProgress<'_>, reading: &Reading| display.show(progress, reading, &options);
+    let mut show_progress = |progress: RehearsalProgress<'_>| display.show(progress, &options);
     let rehearsed = crate::rehearsal::rehearse(&options, &asides, &mut show_progress).await;
     let displayed = display.finish();
 
@@ -198,8 +195,8 @@ pub(crate) async fn execute(args: &RehearseArgs) -> Result<Exit, Failure> {
     Ok(report.exit)
 }
 
-fn wishes(args: &RehearseArgs) -> Wishes {
-    Wishes {
+fn sim_options(args: &RehearseArgs) -> SimOptions {
+    SimOptions {
         seed: args.seed.unwrap_or_else(fresh_seed),
         speed: args.speed,
         voters: args.nodes,
@@ -219,7 +216,7 @@ fn instance_type(typed: &str) -> InstanceType {
 
 fn failure(error: RehearsalError) -> Failure {
     match error {
-        RehearsalError::Stage(StageError::Wish(error)) => Failure::usage(error),
+        RehearsalError::Stage(StageError::Option(error)) => Failure::usage(error),
         other => Failure::other(other),
     }
 }

@@ -20,7 +20,7 @@ use crate::ec2::{AwsConfig, Ec2Fleet};
 use crate::exit::Exit;
 use crate::ports::{Clock, SystemClock};
 use crate::rehearsal::{
-    CLUSTER, Ec2Source, ExternalEc2, Folder, NODE_PORT, REGION, Secrets, Stage, StageError, VERSION, WORKER, Wishes,
+    CLUSTER, Ec2Source, ExternalEc2, Folder, NODE_PORT, REGION, Secrets, SimOptions, Stage, StageError, VERSION, WORKER,
 };
 use crate::sim::wire::Hardening;
 use crate::views::quoted;
@@ -160,7 +160,7 @@ pub(crate) async fn execute(args: &SimArgs) -> Result<Exit, Failure> {
     let mut interrupt = listen(SignalKind::interrupt())?;
     let mut terminate = listen(SignalKind::terminate())?;
 
-    let wishes = wishes(args);
+    let sim_options = sim_options(args);
     let addresses = addresses(args.base_ip, args.port, args.nodes.saturating_add(args.replicas))?;
     let has_own_ec2 = args.ec2_endpoint.is_none() && args.ec2_instances.is_none();
     let ec2 = if has_own_ec2 {
@@ -170,7 +170,7 @@ pub(crate) async fn execute(args: &SimArgs) -> Result<Exit, Failure> {
     };
     let hardening =
         Hardening { gossip_for_users_alone: args.hardened, no_admin_page: args.hardened, no_gossip_on_http: false };
-    let stage = Stage::open_with(&wishes, addresses.clone(), ec2, hardening)
+    let stage = Stage::open_at(&sim_options, addresses.clone(), ec2, hardening)
         .await
         .map_err(|error| stage_failure(error, &addresses, has_own_ec2.then_some(args.ec2_ip)))?;
     set_initial_state(&stage, args)?;
@@ -189,12 +189,12 @@ pub(crate) async fn execute(args: &SimArgs) -> Result<Exit, Failure> {
                 _ = terminate.recv() => {}
             }
         };
-        let ended = shell::run(&stage, &wishes, &args.tls_user, stop).await;
+        let ended = shell::run(&stage, &sim_options, &args.tls_user, stop).await;
         stage.close().await;
         return ended.map_err(Failure::other);
     }
 
-    print(&startup_message(&stage, &wishes, &config))?;
+    print(&startup_message(&stage, &sim_options, &config))?;
     tokio::select! {
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
@@ -208,8 +208,8 @@ fn listen(kind: SignalKind) -> Result<Signal, Failure> {
     signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))
 }
 
-fn wishes(args: &SimArgs) -> Wishes {
-    Wishes {
+fn sim_options(args: &SimArgs) -> SimOptions {
+    SimOptions {
         seed: args.seed.unwrap_or_else(fresh_seed),
         speed: args.speed,
         voters: args.nodes,
@@ -245,7 +245,7 @@ fn write_config(path: &Path, config: &str) -> Result<(), Failure> {
 /// `ec2_ip` is the address of the built-in EC2, if that is used.
 fn stage_failure(error: StageError, nodes: &[Address], ec2_ip: Option<Ipv4Addr>) -> Failure {
     match error {
-        StageError::Wish(error) => Failure::usage(error),
+        StageError::Option(error) => Failure::usage(error),
         StageError::Instances(text) => Failure::usage(text),
         StageError::Ec2(error) => Failure::unreachable(error).during("describing the nodes' instances"),
         StageError::Serve(error) if error.kind() == ErrorKind::AddrNotAvailable => missing_addresses(nodes, ec2_ip),
@@ -348,8 +348,8 @@ fn addresses(first: Ipv4Addr, port: u16, count: usize) -> Result<Vec<Address>, F
     (0..count).map(nth).collect::<Option<Vec<_>>>().ok_or_else(too_many)
 }
 
-fn startup_message(stage: &Stage, wishes: &Wishes, config: &str) -> String {
-    let Wishes { seed, speed, voters, replicas, .. } = wishes;
+fn startup_message(stage: &Stage, sim_options: &SimOptions, config: &str) -> String {
+    let SimOptions { seed, speed, voters, replicas, .. } = sim_options;
     let environment: Vec<String> =
         stage.environment().iter().map(|(name, value)| format!("# export {name}={}", quoted(value))).collect();
     let secure = stage.secrets().map(tls_lines).unwrap_or_default();

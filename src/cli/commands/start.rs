@@ -28,13 +28,13 @@ use crate::cli::output::print::{note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::require_consent;
 use crate::domain::ids::ClusterName;
+use crate::event::{Reason, UpdateRequested};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{Reason, UpdateRequested};
 use crate::views::plain;
 use crate::views::plan::{not_yet, past_start};
 use crate::views::screen::{Screen, ago};
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::{ClusterHandle, frozen};
 
 /// A start time that passed longer ago than this is probably mistyped.
@@ -176,7 +176,7 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     };
     if args.output == Output::Json {
         let tracked = Tracked::read(log, clock, update).await?;
-        let account = tracked.account(&Heard::default(), clock);
+        let account = tracked.account(&LiveObservations::default(), clock);
         ignore_broken_pipe(show_account(&account, Output::Json))?;
     }
     response.map(|()| Exit::Completed)

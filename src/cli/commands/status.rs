@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
-use crate::aggregate::History;
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::names::{cluster_or_only, update_id};
@@ -34,11 +33,12 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::FROZEN;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
+use crate::update::History;
 use crate::views::article::status_document;
 use crate::views::notice::Notice;
 use crate::views::screen::{Form, Screen, Text};
 use crate::views::status::Status;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 
 /// If the event store has not responded by then, the cluster's state is shown in advance.
 const SLOW_STORE: Duration = Duration::from_secs(1);
@@ -182,7 +182,7 @@ enum Found<'a> {
 /// An update, and everything that is shown with it.
 struct Shown {
     observed: ObservedUpdate,
-    account: Account,
+    account: UpdateStatus,
     freezes: ActiveFreezes,
     scheduled: Vec<String>,
 }
@@ -343,7 +343,7 @@ impl Sources<'_> {
     }
 
     /// The update's status, after the state of its cluster. Only the cluster's latest plan explains that state.
-    async fn account(&self, observed: &ObservedUpdate) -> Account {
+    async fn account(&self, observed: &ObservedUpdate) -> UpdateStatus {
         let ObservedUpdate { tracked, heard, .. } = observed;
         let clock = self.clock;
         let cluster = match &tracked.state().request {

@@ -6,7 +6,6 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-use crate::aggregate::{Activity, History};
 use crate::app::admissions::admissions;
 use crate::app::failure::Failure;
 use crate::cli::args::worker::WorkerArgs;
@@ -16,6 +15,7 @@ use crate::domain::ids::{ClusterName, NodeName, WorkerName};
 use crate::domain::reason::NODE_NOT_REACHED;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
+use crate::update::{Activity, History};
 use crate::worker::{Commands, StartPoint, Stop, Worker, WorkerError, read_history};
 
 /// Runs a worker. The first SIGTERM or SIGINT stops it at a safe point, and the second stops it immediately.
@@ -126,7 +126,7 @@ impl BusyNode {
         let update = history.update();
         let state = history.state();
         let holder = state.holder.as_ref()?;
-        let current = state.in_hand.as_ref()?;
+        let current = state.current.as_ref()?;
 
         let is_busy = Activity::of(current).is_under_way() || update.awaited_restart().is_some();
         let is_only_unreached = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);

@@ -126,26 +126,26 @@ pub(super) async fn execute(
         };
         expect_offers(true);
         let keyboard = if yes { None } else { Some(keyboard.clone()) };
-        return with_detached_output(run_accepted(accepted, asked, &config, keyboard, clock)).await;
+        return with_detached_output(run_accepted(accepted, asked, config, keyboard, clock)).await;
     }
 
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
         CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
-        CliCommand::Policy(args) => policy::run(&args, &config).await,
+        CliCommand::Policy(args) => policy::run(&args, config).await,
         CliCommand::Completions(args) => completions::run(&args),
-        CliCommand::Plan(args) => show_plan(args, &config, log().await?, clock).await,
+        CliCommand::Plan(args) => show_plan(args, config, log().await?, clock).await,
         CliCommand::Start(args) => {
             // A session leader, such as the command of `ssh -t`, may be a script.
             let keyboard = keyboard.as_ref().filter(|keyboard| !keyboard.leads_the_session());
-            let connect = |name| connect(name, &config);
+            let connect = |name| connect(name, config);
             start::execute(args, connect, keyboard, log().await?, &polls).await
         }
         CliCommand::Apply(args) => {
-            let adapters = foreground_worker(&args, &config, clock).await?;
-            with_detached_output(run_apply(&args, &config, keyboard, adapters)).await
+            let adapters = foreground_worker(&args, config, clock).await?;
+            with_detached_output(run_apply(&args, config, keyboard, adapters)).await
         }
-        CliCommand::Nodes(args) => nodes::run(&args, &config, &clock).await,
+        CliCommand::Nodes(args) => nodes::run(&args, config, &clock).await,
         CliCommand::Status(args) => status::execute(args, config, Some(&Adapters), log().await?, &clock).await,
         CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
@@ -173,19 +173,19 @@ pub(super) async fn execute(
             steer::follow_up::execute(&instruction, &selection.clusters, log().await?, &polls).await
         }
         CliCommand::Approve(args) => steer::approve(args, log().await?, &clock).await,
-        CliCommand::Worker { args, serve } => run_worker(&args, &serve, &config, clock).await,
-        CliCommand::Init(args) => admin_commands::init(&args, &config, keyboard.as_ref(), &clock).await,
-        CliCommand::Grant(args) => admin_commands::grant(&args, &config, keyboard.as_ref()).await,
+        CliCommand::Worker { args, serve } => run_worker(&args, &serve, config, clock).await,
+        CliCommand::Init(args) => admin_commands::init(&args, config, keyboard.as_ref(), &clock).await,
+        CliCommand::Grant(args) => admin_commands::grant(&args, config, keyboard.as_ref()).await,
         CliCommand::Rehearse(args) => rehearse::execute(&args).await,
         CliCommand::Sim(args) => sim::execute(&args).await,
         CliCommand::Freeze(args) => {
             require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
-            freeze::clock::freeze_and_compare(args, &config, log().await?, &clock).await
+            freeze::clock::freeze_and_compare(args, config, log().await?, &clock).await
         }
         CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
-        CliCommand::Notify(args) => notify::execute(&args, &config, &clock).await,
+        CliCommand::Notify(args) => notify::execute(&args, config, &clock).await,
         CliCommand::Report(args) => report::execute(args, &polls, log().await?).await,
-        CliCommand::Probe(args) => probe_writes(&args, &config, keyboard.as_ref(), clock).await,
+        CliCommand::Probe(args) => probe_writes(&args, config, keyboard.as_ref(), clock).await,
     }
 }
 
@@ -372,14 +372,14 @@ struct Prepared {
 async fn foreground_worker(args: &apply::ApplyArgs, config: &Config, clock: SystemClock) -> Result<Prepared, Failure> {
     let worker_args = WorkerArgs {
         name: None,
-        max_concurrent_updates: 1,
+        max_concurrent_updates: Some(1),
         stop_after_failures: None,
         own_instance: args.own_instance.clone(),
         from_beginning: false,
         log_format: LogFormat::Text,
     };
-    let mut worker = worker_without_clusters(&config, &worker_args, clock)?;
-    let task = apply::Task::read(args, &config, &worker).await?;
+    let mut worker = worker_without_clusters(config, &worker_args, clock)?;
+    let task = apply::Task::read(args, config, &worker).await?;
     let is_task_cluster = |cluster: &ClusterName| task.cluster() == Some(cluster);
     let fleets = add_clusters(&mut worker, config, worker_args.own_instance, is_task_cluster).await?;
     Ok(Prepared { task, worker, fleets })

@@ -34,14 +34,14 @@ use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, Reason, Wait};
 use crate::lease::HEARTBEAT_EVERY;
+use crate::lifecycle::limits::TAKE_OVER_QUIET;
+use crate::lifecycle::state::Holder;
+use crate::lifecycle::state::Verdict;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::limits::TAKE_OVER_QUIET;
-use crate::update::state::Holder;
 use crate::views::plain;
 use crate::views::screen::Screen;
 use crate::views::timeline::log_line;
-use crate::views::trouble::{Account, Heard, is_observed};
-use crate::views::verdict::Verdict;
+use crate::views::trouble::{LiveObservations, UpdateStatus, is_observed};
 use crate::views::why::Why;
 use crate::worker::read_without_leader;
 use crate::worker::session::{Heartbeats, Options, Session, View};
@@ -153,7 +153,7 @@ pub(crate) struct Follower {
 #[derive(Default)]
 struct LiveStatus {
     /// The latest observations.
-    heard: Heard,
+    heard: LiveObservations,
     /// Whether this process is ready to run the update. A missing worker then needs no operator.
     is_standby: bool,
     /// `None` with the live display, also while a question replaces it.
@@ -164,7 +164,7 @@ struct LiveStatus {
 
 impl LiveStatus {
     /// Draws the status as of now, and returns it.
-    fn draw(&mut self, display: UpdateDisplay, tracked: &Tracked, view: &View, clock: &dyn Clock) -> Account {
+    fn draw(&mut self, display: UpdateDisplay, tracked: &Tracked, view: &View, clock: &dyn Clock) -> UpdateStatus {
         let silence = view.outage.as_ref().map(|(since, _)| clock.now().since(*since));
         if let Some(silence) = silence {
             self.heard.store_away = Some(silence.as_secs_f64().max(self.heard.store_away.unwrap_or_default()));
@@ -305,7 +305,7 @@ impl Follower {
             };
             let lasted = clock.now().since(*since);
             if let ReadError::Denied { .. } = error {
-                return Heard::with_denial(lasted, error.to_string());
+                return LiveObservations::with_denial(lasted, error.to_string());
             }
             // Without a leader, the nodes that still respond can report which nodes are down.
             let read = read_without_leader(log, clock, tracked.update, lasted).await;
@@ -333,7 +333,7 @@ impl Follower {
         match &view.outage {
             Some((_, error)) if !self.has_outage => note(&format!("{error}; retrying")),
             None if self.has_outage => {
-                self.live.heard = Heard::default();
+                self.live.heard = LiveObservations::default();
                 note("the event store is available again");
             }
             _ => {}
@@ -348,12 +348,12 @@ impl Follower {
         is_left_unattended: bool,
         log: &dyn EventLog,
         clock: &dyn Clock,
-    ) -> (Account, Vec<String>) {
+    ) -> (UpdateStatus, Vec<String>) {
         self.display.close();
 
         // The exit does not wait for an event store that is unavailable.
         let observed = if self.has_outage {
-            Heard::default()
+            LiveObservations::default()
         } else {
             observe(&self.tracked, &mut self.supersede, &mut self.queue, &mut self.monitor, log, clock).await
         };
@@ -371,7 +371,7 @@ async fn observe(
     monitor: &mut HolderMonitor,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Heard {
+) -> LiveObservations {
     let superseded = supersede.held_back(log, clock, tracked).await;
     queue.poll(log, clock, tracked).await;
 
@@ -387,7 +387,7 @@ impl Drop for Follower {
 }
 
 /// Prints an update's status, including any problem that needs attention.
-pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
+pub fn show_account(account: &UpdateStatus, output: Output) -> Result<(), Failure> {
     show_status(account, Vec::new(), output)
 }
 
@@ -407,7 +407,12 @@ struct ReportedProblem {
 impl HolderProblems {
     /// Returns a message for a problem that no event records, such as an unresponsive worker. There is one message when
     /// the problem appears, and one when the worker responds again or another worker takes over.
-    fn status_change(&mut self, account: &Account, holder: Option<&Holder>, now: jiff::Timestamp) -> Option<String> {
+    fn status_change(
+        &mut self,
+        account: &UpdateStatus,
+        holder: Option<&Holder>,
+        now: jiff::Timestamp,
+    ) -> Option<String> {
         let problem = account.problem().filter(|problem| is_observed(&problem.code));
         let incarnation = holder.map(|holder| holder.incarnation);
         let previous = self.reported.take();
@@ -419,7 +424,7 @@ impl HolderProblems {
         }
 
         let resolved = previous?;
-        if resolved.code == STORE_AWAY || account.progress.verdict() != Verdict::Running {
+        if resolved.code == STORE_AWAY || account.progress.verdict != Verdict::Running {
             return None;
         }
         match holder {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::views::screen::Text;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 
 /// CircleCI and Travis CI allow ten minutes without output.
 const INTERVAL: Duration = Duration::from_secs(120);
@@ -40,7 +40,7 @@ impl Reminder {
 }
 
 /// `outage` says that the event store cannot be read, so that the status is out of date.
-pub(super) fn line(account: &Account, outage: Option<&str>) -> Text {
+pub(super) fn line(account: &UpdateStatus, outage: Option<&str>) -> Text {
     let cause = match (outage, &account.progress.waiting) {
         (Some(outage), _) => Text::from(outage),
         (None, Some(why)) => why.text(),
@@ -61,8 +61,8 @@ mod tests {
     use crate::cli::output::format::Output;
     use crate::codec::encode_admission;
     use crate::domain::ids::{ClusterName, UpdateId};
+    use crate::event::{Admission, AdmissionEvent, UpdateRequested};
     use crate::ports::Expected;
-    use crate::update::event::{Admission, AdmissionEvent, UpdateRequested};
 
     /// Requests and admits an update of this cluster, which no worker then picks up.
     async fn admitted(rig: &Rig, cluster: &str, number: u128) -> UpdateId {

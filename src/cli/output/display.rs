@@ -14,7 +14,7 @@ use crate::cli::output::{console, terminal};
 use crate::domain::reason::OUTAGE;
 use crate::views::notice::{Notice, Severity};
 use crate::views::screen::{Screen, Text};
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 use crate::views::{short_seconds, steps};
 
 #[derive(Clone, Copy)]
@@ -44,7 +44,7 @@ impl UpdateDisplay {
     }
 
     /// Draws the status, and below it what this process `waits` for.
-    pub fn draw_status(self, account: &Account, silence: Option<String>, waits: &[String], now: jiff::Timestamp) {
+    pub fn draw_status(self, account: &UpdateStatus, silence: Option<String>, waits: &[String], now: jiff::Timestamp) {
         if let Self::Live = self {
             let mut screen = live_screen(&at_keyboard(account), silence, now);
             screen.push_all(waits.iter().map(String::as_str));
@@ -95,7 +95,7 @@ pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Time
 }
 
 /// The table of nodes, then any `silence`, the current step or problem, and the notices.
-pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff::Timestamp) -> Screen {
+pub(crate) fn live_screen(account: &UpdateStatus, silence: Option<String>, now: jiff::Timestamp) -> Screen {
     let mut shown = account.clone();
     let mut details = Vec::new();
     if let Some(silence) = silence {
@@ -121,8 +121,8 @@ pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff:
 }
 
 /// The lines about the update's problem, or else about what it waits for.
-fn step_or_problem(account: &Account) -> Vec<Text> {
-    let Account { progress, status, .. } = account;
+fn step_or_problem(account: &UpdateStatus) -> Vec<Text> {
+    let UpdateStatus { progress, status, .. } = account;
     if let Some(problem) = account.problem() {
         let Some(gate) = account.requested_gate() else { return status.attention_lines(Some(problem)) };
         let mut lines = vec![Text::from(gate.to_owned())];

@@ -9,7 +9,7 @@ use crate::domain::ids::UpdateId;
 use crate::views::frame::Steps;
 use crate::views::screen::Form;
 use crate::views::steps::apply_command;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 
 /// Whether a control command at a keyboard offers to run the update, so that no `apply` has to follow it.
 static OFFERS_TO_RUN: AtomicBool = AtomicBool::new(false);
@@ -41,7 +41,7 @@ pub(crate) fn run_command(update: UpdateId) -> String {
 }
 
 /// The status with the steps as this user types them.
-pub(crate) fn at_keyboard(account: &Account) -> Account {
+pub(crate) fn at_keyboard(account: &UpdateStatus) -> UpdateStatus {
     let mut account = account.clone();
     if is_at_keyboard() {
         account.omit_answers();
@@ -53,7 +53,7 @@ pub(crate) fn at_keyboard(account: &Account) -> Account {
 }
 
 /// Prints a status. The `notes` are part of a terminal's frame, and otherwise go to stderr.
-pub(crate) fn show_status(account: &Account, notes: Vec<String>, output: Output) -> Result<(), Failure> {
+pub(crate) fn show_status(account: &UpdateStatus, notes: Vec<String>, output: Output) -> Result<(), Failure> {
     let printed = match (output, form()) {
         (Output::Json, _) => print(&serde_json::to_string(account).map_err(Failure::other)?),
         (Output::Table, Form::Full) => print_screen(&account.full_screen()),

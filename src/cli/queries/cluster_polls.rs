@@ -12,8 +12,8 @@ use crate::cli::output::print::note;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Address, ClusterName};
+use crate::event::PlannedMember;
 use crate::ports::Clock;
-use crate::update::event::PlannedMember;
 use crate::worker::ClusterPoller;
 
 /// The time limit for asking EC2.

@@ -11,7 +11,7 @@ use crate::cli::output::print::note;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::views::plain;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 use crate::worker::{Freeze, frozen};
 
 /// The change freezes that are in effect, by cluster.
@@ -22,7 +22,7 @@ pub(crate) struct ActiveFreezes(BTreeMap<ClusterName, Freeze>);
 #[derive(Serialize)]
 struct StatusJson<'a> {
     #[serde(flatten)]
-    account: &'a Account,
+    account: &'a UpdateStatus,
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen: Option<&'a Freeze>,
 }
@@ -52,7 +52,7 @@ impl ActiveFreezes {
     }
 
     /// Formats an update's status as one line of JSON, with a `frozen` field if its cluster is frozen.
-    pub fn status_json(&self, account: &Account) -> Result<String, Failure> {
+    pub fn status_json(&self, account: &UpdateStatus) -> Result<String, Failure> {
         let frozen = account.progress.cluster.as_ref().and_then(|cluster| self.0.get(cluster));
         serde_json::to_string(&StatusJson { account, frozen }).map_err(Failure::other)
     }

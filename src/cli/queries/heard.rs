@@ -11,10 +11,10 @@ use crate::app::waiting_requests::why_ignored;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
+use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, StoreProbe};
-use crate::update::state::State;
 use crate::views::hearing::Hearing;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::views::{plain, short_seconds};
 use crate::worker::session::Heartbeats;
 use crate::worker::{events_of_aws, listen, read_without_leader};
@@ -23,7 +23,7 @@ use crate::worker::{events_of_aws, listen, read_without_leader};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Checks the health of an update's lease holder. This takes several seconds if the worker appears unresponsive.
-pub async fn of_worker(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> Heard {
+pub async fn of_worker(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> LiveObservations {
     of_workers(log, clock, &[state]).await.pop().unwrap_or_default()
 }
 
@@ -45,7 +45,7 @@ pub(crate) async fn has_only_apply(log: &dyn EventLog, clock: &dyn Clock, state:
 pub struct ObservedUpdate {
     pub tracked: Tracked,
     /// The observations that are not in the update's history.
-    pub heard: Heard,
+    pub heard: LiveObservations,
     /// Why the history is not from the event store's leader, but from the nodes that still respond.
     pub leader_problem: Option<String>,
     /// Whether it is known to be the last update that its cluster has admitted.
@@ -54,7 +54,7 @@ pub struct ObservedUpdate {
 
 impl ObservedUpdate {
     /// Returns the update's status for display.
-    pub fn account(&self, clock: &dyn Clock) -> Account {
+    pub fn account(&self, clock: &dyn Clock) -> UpdateStatus {
         self.tracked.account(&self.heard, clock)
     }
 
@@ -77,7 +77,7 @@ pub(crate) fn read_from_nodes(problem: &str) -> Failure {
 }
 
 /// Says that the event store has no leader only if its nodes do. Otherwise the fault may be the network's.
-fn leader_problem(nodes: &StoreProbe, heard: &Heard, failure: &Failure) -> String {
+fn leader_problem(nodes: &StoreProbe, heard: &LiveObservations, failure: &Failure) -> String {
     if nodes.leader_reported {
         format!("the event store's nodes report a leader, but this machine cannot read from it: {failure}")
     } else if nodes.answered == 0 {
@@ -162,7 +162,7 @@ pub(crate) async fn scheduled_events(
 }
 
 /// Like [`of_worker`], for several updates in one wait.
-pub async fn of_workers(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) -> Vec<Heard> {
+pub async fn of_workers(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) -> Vec<LiveObservations> {
     let monitor_of = |state: &&State| match &state.holder {
         Some(holder) if state.end.is_none() => Some(Hearing::of(holder, clock.now())),
         _ => None,
@@ -183,7 +183,7 @@ pub async fn of_workers(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]
     let now = clock.now();
     let health = |monitor: &Option<Hearing>| match monitor {
         Some(monitor) => monitor.heard(now),
-        None => Heard::default(),
+        None => LiveObservations::default(),
     };
     monitors.iter().map(health).collect()
 }

@@ -13,8 +13,8 @@ use crate::config::Config;
 use crate::domain::ids::{ClusterName, NEXT_STREAM};
 use crate::domain::reason::Code;
 use crate::esdb::{ConnectionString, EventStoreLog};
+use crate::event::Reason;
 use crate::ports::{EventLog, ReadError};
-use crate::update::event::Reason;
 use crate::worker::{lacks_lock, read_recent_admissions, restriction, restriction_if_readable};
 
 /// The time limit of the check. It must not hold up its command.
@@ -137,7 +137,7 @@ pub(crate) async fn unrestricted_warning(config: &Config, log: &EventStoreLog) -
 /// another user, so with one only the denials that affect `plan` count, and none refuses.
 pub(crate) async fn check_for_plan(config: &Config, log: &EventStoreLog) -> Option<Reason> {
     let counts = |need: &Need| !config.standing_worker || need.is_used_by_plan();
-    let problem = problem(&config, log, counts).await?;
+    let problem = problem(config, log, counts).await?;
 
     if problem.blocks_updates && !config.standing_worker {
         let wanted = "an event store user that may run updates".to_owned();

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{START, TERMINAL, account, events_in, history, recorded, sold_out, status_screen, until};
 use crate::report;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 
 const RELEASES: [&str; 9] =
     ["725c8da", "bd844a1f", "87b04854", "e44472f4", "4c36f8f3", "f9683269", "4791637c", "041cec58", "ef7d87f9"];
@@ -41,11 +41,11 @@ fn on_hold_after(events: Vec<Value>, event_type: &str) -> Vec<Value> {
     events
 }
 
-fn polled(events: &[Value], down: &[&str]) -> Account {
-    account(events, Heard::default(), "esdb-3", down)
+fn polled(events: &[Value], down: &[&str]) -> UpdateStatus {
+    account(events, LiveObservations::default(), "esdb-3", down)
 }
 
-fn terminal_and_pipe(account: &Account) -> String {
+fn terminal_and_pipe(account: &UpdateStatus) -> String {
     format!("{}\n\n=== in a pipe ===\n{account}", TERMINAL.screen(&status_screen(account)))
 }
 
@@ -112,7 +112,7 @@ fn a_canary_that_was_left_leading_is_first_made_to_resign() {
     events.push(json!({ "type": "CancelRequested", "data": {}, "metadata": { "at": metadata["at"] } }));
     events.push(json!({ "type": "UpdateCancelled", "data": end, "metadata": metadata }));
 
-    let account = account(&events, Heard::default(), "esdb-1", &[]);
+    let account = account(&events, LiveObservations::default(), "esdb-1", &[]);
     insta::assert_snapshot!("canary_left_leading", TERMINAL.screen(&status_screen(&account)));
 }
 
@@ -153,7 +153,7 @@ fn the_repair_of_the_cluster_precedes_the_steps_of_a_failure() {
 #[test]
 fn a_node_that_was_left_down_is_reported_until_a_poll_shows_that_it_serves() {
     let events = with_node_left_down(recorded("rolled-back"), "esdb-1");
-    let unpolled = Account::in_history(super::UPDATE, &history(&events), &Heard::default(), START);
+    let unpolled = UpdateStatus::in_history(super::UPDATE, &history(&events), &LiveObservations::default(), START);
     for (account, is_reported) in
         [(unpolled, true), (polled(&events, &["esdb-1"]), true), (polled(&events, &[]), false)]
     {

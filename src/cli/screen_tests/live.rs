@@ -5,19 +5,19 @@ use std::time::Duration;
 use esdb_rollout_rig::{Rig, quick_world, request};
 
 use super::{TERMINAL, status};
-use crate::aggregate::History;
 use crate::cli::output::display::live_screen;
 use crate::codec::decode;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
+use crate::event::{OnFailure, UpdateRequested};
 use crate::sim::model::Fault;
-use crate::update::event::{OnFailure, UpdateRequested};
-use crate::views::trouble::{Account, Heard};
+use crate::update::History;
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 
 struct Frame {
     /// The type of the latest event.
     event: String,
-    account: Account,
+    account: UpdateStatus,
     text: String,
 }
 
@@ -38,7 +38,7 @@ async fn frames(request: UpdateRequested, failed_starts: u32, last: &str) -> Vec
     let frame = |length: usize| {
         let history: History = events[..length].iter().map(|event| decode(event, Moment::default())).collect();
         let now = history.state().last_at.unwrap();
-        let account = Account::in_history(rig.update, &history, &Heard::default(), now);
+        let account = UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), now);
         let text = TERMINAL.screen(&live_screen(&account, None, now));
         Frame { event: events[length - 1].event_type.clone(), account, text }
     };

@@ -34,7 +34,7 @@ impl WriteGuard {
 
     /// Checks until the event store responds. Then allows writes, or returns the write that lacks consent.
     pub async fn check(&self, config: &Config) -> Option<FirstWrite> {
-        let clusters = candidates(&config, &Adapters);
+        let clusters = candidates(config, &Adapters);
         loop {
             match to_store(&*self.log, &clusters).await {
                 Ok(write) => {

@@ -11,16 +11,15 @@ use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::cluster::View;
 use esdb_rollout::domain::ids::Address;
 use esdb_rollout::domain::membership::Gossip;
+use esdb_rollout::event::{CancelRequested, Reason, Run};
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::ports::{ClusterAdmin, NewEvent, NodeError};
 use esdb_rollout::sim::model::{Fault, WorldConfig};
 use esdb_rollout::sim::world::SimWorld;
-use esdb_rollout::update::event::{CancelRequested, Reason};
-use esdb_rollout::update::task::Run;
-use esdb_rollout::views::trouble::Account;
+use esdb_rollout::views::trouble::UpdateStatus;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, Terms};
+use esdb_rollout_core::event::OnRestartTimeout;
 use esdb_rollout_core::ports::wrapper::AdminWrapper;
-use esdb_rollout_core::update::event::OnRestartTimeout;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -136,12 +135,12 @@ impl Running {
     }
 
     /// Waits until the waiting code, or the verdict of an ended update, equals `code`. Returns the status.
-    async fn status_at(&self, code: &str) -> Account {
+    async fn status_at(&self, code: &str) -> UpdateStatus {
         let mut last = String::new();
         for _ in 0..1200 {
             if let Ok(read) = observe(&*self.rig.log, &*self.rig.clock, &config(), self.rig.update).await {
                 let status = read.account(&*self.rig.clock);
-                let current = status.progress.waiting.as_ref().map_or(status.progress.verdict, |why| &why.code);
+                let current = status.progress.waiting.as_ref().map_or(status.progress.verdict.name(), |why| &why.code);
                 if current == code {
                     return status;
                 }

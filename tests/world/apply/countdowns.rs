@@ -1,6 +1,6 @@
 //! The time left that `status` shows while no event is appended.
 
-use esdb_rollout::update::event::ApprovalGranted;
+use esdb_rollout::event::ApprovalGranted;
 
 use super::*;
 

@@ -3,8 +3,8 @@
 use esdb_rollout::cli::watch::{self as watch_command, WatchArgs};
 use esdb_rollout::cli::{ClusterPolls, Output, capture_output};
 use esdb_rollout::domain::ids::StreamName;
+use esdb_rollout::lifecycle::state::End;
 use esdb_rollout::ports::{Expected, NewEvent};
-use esdb_rollout::update::state::End;
 
 use super::*;
 
@@ -228,7 +228,7 @@ async fn recover_succeeds_only_once_a_failing_cleanup_has_run() {
 #[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
-    use esdb_rollout::update::event::RollbackRequested;
+    use esdb_rollout::event::RollbackRequested;
 
     let mut fixture = Fixture::new(vec![]).await;
     fixture.drain.break_undrain();
@@ -255,7 +255,7 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_status_accounts_for_commands_that_no_process_has_read() {
-    use esdb_rollout::update::event::{ApprovalGranted, PauseRequested, ResumeRequested, RollbackRequested};
+    use esdb_rollout::event::{ApprovalGranted, PauseRequested, ResumeRequested, RollbackRequested};
 
     // The stored commands, the state, the advised commands, and the exit of the next `apply`.
     let cases = [

@@ -119,7 +119,7 @@ async fn cancel_and_another_apply_finish_a_resize_whose_voter_was_replaced() {
 
     // After the approval, the update parks because of the replaced follower.
     let approval = serde_json::json!({ "answers": fixture.state().await.awaited.unwrap().revision });
-    let approval: esdb_rollout::update::event::ApprovalGranted = serde_json::from_value(approval).unwrap();
+    let approval: esdb_rollout::event::ApprovalGranted = serde_json::from_value(approval).unwrap();
     fixture.rig.append(approval.into(), 1).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Waiting));
     assert!(fixture.state().await.parked.unwrap().remedy.starts_with("cancel this update"));
@@ -132,7 +132,7 @@ async fn cancel_and_another_apply_finish_a_resize_whose_voter_was_replaced() {
 #[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
-    use esdb_rollout::update::event::{ResumeRequested, RollbackRequested};
+    use esdb_rollout::event::{ResumeRequested, RollbackRequested};
 
     let mut fixture = Fixture::new(vec![]).await;
     assert_eq!(fixture.apply(&format!("{RESIZE} --gates beforeLeader")).result().await, Ok(Exit::Waiting));
@@ -202,7 +202,7 @@ async fn an_approval_or_pause_is_not_given_as_the_cause_of_an_outage() {
     let _worker = fixture.standing_worker();
     let rig = &fixture.rig;
     let mut gated = request("m6i.xlarge");
-    gated.gates = Some(vec![esdb_rollout::update::event::Gate::AfterFirst]);
+    gated.gates = Some(vec![esdb_rollout::event::Gate::AfterFirst]);
     rig.append(gated.into(), 1).await;
     rig.until("ApprovalAwaited", 1).await;
 

@@ -5,16 +5,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use esdb_rollout::domain::ec2::classify;
 use esdb_rollout::domain::ids::InstanceId;
 use esdb_rollout::domain::instance::Instance;
+use esdb_rollout::event::RollbackRequested;
 use esdb_rollout::ports::wrapper::FleetWrapper;
 use esdb_rollout::ports::{Fleet, FleetError};
-use esdb_rollout::update::event::RollbackRequested;
-use esdb_rollout::views::trouble::Account;
+use esdb_rollout::views::trouble::UpdateStatus;
 use serde_json::{Value, json};
 
 use super::*;
 
 /// The actions in the JSON of a status, with each alternative in brackets.
-fn actions(account: &Account) -> String {
+fn actions(account: &UpdateStatus) -> String {
     let name = |step: &Value| match step["action"].as_str().unwrap() {
         action if step["alternative"] == true => format!("[{action}]"),
         action => action.to_owned(),

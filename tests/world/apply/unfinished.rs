@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use esdb_rollout::event::CancelRequested;
 use esdb_rollout::exit::Exit;
-use esdb_rollout::update::event::CancelRequested;
 use tokio::time::sleep;
 
 use super::{Fixture, RESIZE, checked_stops};

@@ -40,7 +40,7 @@ fn expanded_paths(rest: &str) -> Vec<String> {
     }
 }
 
-/// The paths inside `cli` that a module's code uses, with their offsets. A `pub use` preserves a released path.
+/// The paths inside `cli` that a module's code uses, with their offsets.
 fn imports(module: &[&str], code: &str) -> Vec<(usize, String)> {
     let mut imports = Vec::new();
     for at in occurrences(code, "cli::") {
@@ -55,7 +55,6 @@ fn imports(module: &[&str], code: &str) -> Vec<(usize, String)> {
         imports.extend(expanded_paths(rest).into_iter().map(|path| (at, [parent, &[&path]].concat().join("::"))));
     }
 
-    imports.retain(|(at, _)| !code[..*at].ends_with("pub use crate::"));
     imports
 }
 

@@ -8,7 +8,7 @@ use super::*;
 const FOLDERS: [&str; 6] = ["text", "recorded", "observed", "summary", "advice", "render"];
 
 /// The modules of `core`, which the crate's root imports.
-const OUTSIDE: [&str; 5] = ["aggregate", "domain", "foreground", "lease", "update"];
+const OUTSIDE: [&str; 6] = ["domain", "event", "lifecycle", "foreground", "lease", "update"];
 
 /// The index in [`FOLDERS`] of a file's or a path's first segment.
 fn rank(path: &str) -> Option<usize> {

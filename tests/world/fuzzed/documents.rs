@@ -7,9 +7,8 @@ use std::sync::OnceLock;
 use esdb_rollout::cli::request::{RequestArgs, with_document};
 use esdb_rollout::cli::{CliCommand, CommandLine};
 use esdb_rollout::config::Config;
-use esdb_rollout::update::event::UpdateRequested;
-use esdb_rollout::update::window;
-use esdb_rollout_core::aggregate::ResolvedSpec;
+use esdb_rollout::event::{UpdateRequested, window};
+use esdb_rollout_core::plan::ResolvedSpec;
 use serde_json::Value;
 
 /// The arguments of a `start` command, which a document extends.

@@ -9,10 +9,10 @@ use std::time::Duration;
 use esdb_rollout::domain::ids::{Revision, StreamName};
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::domain::time::Moment;
+use esdb_rollout::lifecycle::state::fold;
 use esdb_rollout::ports::StoredEvent;
-use esdb_rollout::update::state::fold;
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::codec::decode;
+use esdb_rollout_core::update::History;
 use serde_json::Value;
 use uuid::Uuid;
 

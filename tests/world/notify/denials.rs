@@ -1,7 +1,7 @@
 //! Alerts about an event store that denies the worker.
 
+use esdb_rollout::event::{ApprovalGranted, Gate, UpdateRequested};
 use esdb_rollout::sim::model::WorldConfig;
-use esdb_rollout::update::event::{ApprovalGranted, Gate, UpdateRequested};
 use esdb_rollout_rig::logs::LoggedErrors;
 use tokio::time::sleep;
 

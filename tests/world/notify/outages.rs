@@ -3,13 +3,13 @@
 use esdb_rollout::cli::heard::observe;
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::instance::InstanceState;
-use esdb_rollout::update::event::PauseRequested;
-use esdb_rollout::views::trouble::{Account, Heard};
+use esdb_rollout::event::PauseRequested;
+use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
 use tokio::time::sleep;
 
 use super::link::{Link, LinkFaults};
 use super::*;
-use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::update::History;
 
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
@@ -203,7 +203,7 @@ async fn a_stop_that_could_not_be_read_is_alerted_as_possible() {
     let stream = rig.read().await;
     let tag_revision = stream.of_type("TagRequested").last().unwrap().revision;
     let history: History = stream.recorded().iter().filter(|r| r.revision <= tag_revision).cloned().collect();
-    let account = Account::in_history(rig.update, &history, &Heard::with_store_away(AT_ONCE), alert.at);
+    let account = UpdateStatus::in_history(rig.update, &history, &LiveObservations::with_store_away(AT_ONCE), alert.at);
     assert_eq!(account.trouble.map(|trouble| trouble.title), Some(title));
 }
 

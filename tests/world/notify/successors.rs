@@ -1,7 +1,7 @@
 //! The incident that an update's end opens, and the later update that resolves it.
 
 use esdb_rollout::domain::ids::UpdateId;
-use esdb_rollout::update::event::Gate;
+use esdb_rollout::event::Gate;
 use tokio::time::sleep;
 
 use super::*;

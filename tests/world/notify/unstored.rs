@@ -1,7 +1,7 @@
 //! Incidents that their sender could not store, because it had no access to the event store.
 
 use esdb_rollout::domain::ids::UpdateId;
-use esdb_rollout::update::event::Gate;
+use esdb_rollout::event::Gate;
 use tokio::time::sleep;
 
 use super::link::{Denial, Link, LinkFaults};

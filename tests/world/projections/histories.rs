@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use esdb_rollout::lifecycle::state::{Step, fold};
 use esdb_rollout::sim::model::Record;
-use esdb_rollout::update::lifecycle::verdict_word;
-use esdb_rollout::update::state::{Step, fold};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -115,8 +114,8 @@ fn assert_agrees(name: &str, records: &[Record]) -> BTreeSet<String> {
         let folded = fold(&records[..=at].iter().map(event).collect::<Vec<_>>());
 
         assert_eq!(state["odd"], Value::Null, "{name} {at}");
-        assert_eq!(state["status"], json!(verdict_word(&folded)), "{name} {at}");
-        let step = folded.in_hand.as_ref().map(|current| current.step as u8);
+        assert_eq!(state["status"], json!(folded.verdict()), "{name} {at}");
+        let step = folded.current.as_ref().map(|current| current.step as u8);
         assert_eq!(state["inHand"]["step"], json!(step), "{name} {at}");
 
         match compared(&state, &records[..=at]) {
@@ -125,7 +124,7 @@ fn assert_agrees(name: &str, records: &[Record]) -> BTreeSet<String> {
             None if folded.parked.is_none() && folded.was_parked_for_its_node() => {}
             // `Projected` defers to the fold while a node is down for its task.
             None => {
-                assert!(folded.in_hand.is_some_and(|current| matches!(current.step, Step::Started | Step::Rebooting)))
+                assert!(folded.current.is_some_and(|current| matches!(current.step, Step::Started | Step::Rebooting)))
             }
         }
 

@@ -7,17 +7,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::ClusterName;
+use esdb_rollout::event::{
+    ApprovalGranted, CancelRequested, PauseRequested, Reason, ResumeRequested, RetryRequested, Run,
+};
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Record;
 use esdb_rollout::sim::world::{Shape, SimWorld, World};
-use esdb_rollout::update::event::{
-    ApprovalGranted, CancelRequested, PauseRequested, Reason, ResumeRequested, RetryRequested,
-};
-use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms};
-use esdb_rollout_core::update::event::OnRestartTimeout;
-use esdb_rollout_rig::with_group_access;
-use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_core::event::OnRestartTimeout;
+use esdb_rollout_rig::{Rig, quick_world, with_group_access};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use uuid::Uuid;

@@ -8,13 +8,13 @@ use uuid::Uuid;
 
 use esdb_rollout::domain::ids::{NodeName, Revision};
 use esdb_rollout::domain::time::Moment;
-use esdb_rollout::update::event::*;
-use esdb_rollout::update::plan::Waiver;
-use esdb_rollout::update::state::{
-    AwaitedApproval, Body, End, FirstFailure, ForeignChange, Holder, InHand, NOT_RESTARTED, Recorded, State, Step,
+use esdb_rollout::event::*;
+use esdb_rollout::lifecycle::state::{
+    AwaitedApproval, Body, End, FirstFailure, ForeignChange, Holder, NOT_RESTARTED, NodeUpdate, Recorded, State, Step,
 };
+use esdb_rollout::plan::Waiver;
 use esdb_rollout::views::Span;
-use esdb_rollout_core::aggregate::{Activity, means_down};
+use esdb_rollout_core::update::{Activity, means_down};
 
 /// The version of the projection's state format that this module reads.
 const FORMAT: u64 = 5;
@@ -108,7 +108,7 @@ impl Projected {
             end: optional_field(stored, "end", end)?,
             ..State::default()
         };
-        state.in_hand = optional_field(stored, "inHand", |current| current_node(&state, current))?;
+        state.current = optional_field(stored, "inHand", |current| current_node(&state, current))?;
 
         if state.parked.is_none() && state.was_parked_for_its_node() {
             // The reason why it was parked is only in the events.
@@ -145,7 +145,7 @@ impl Projected {
 /// Whether the current node is down for a reason other than an instance stop. The projection does not keep the start
 /// time of such an outage, so the events must be read instead.
 fn is_down_since_unknown(state: &State) -> bool {
-    let Some(current) = &state.in_hand else { return false };
+    let Some(current) = &state.current else { return false };
     let mut codes = state.delayed.iter().map(|delay| &delay.reason).chain(state.parked.iter().map(|park| &park.code));
     let is_recorded_down = codes.any(|code| means_down(code));
 
@@ -211,7 +211,7 @@ fn end(stored: &Value) -> Option<End> {
     }
 }
 
-fn current_node(state: &State, stored: &Value) -> Option<InHand> {
+fn current_node(state: &State, stored: &Value) -> Option<NodeUpdate> {
     let node: NodeName = get(stored, "node")?;
     let member = state.member(&node)?;
     let role = *state.roles.get(&node)?;
@@ -232,11 +232,11 @@ fn current_node(state: &State, stored: &Value) -> Option<InHand> {
         body: Body::Newer { type_name: String::new() },
         request_extras: Default::default(),
     };
-    Some(InHand {
+    Some(NodeUpdate {
         step: *STEPS.get(step_number)?,
-        ticket: get(stored, "ticket")?,
+        recovery_start: get(stored, "ticket")?,
         reboot_refused: (stored["notRestarted"] == true).then(|| NOT_RESTARTED.to_owned()),
         marks,
-        ..InHand::new(member, member.old_type.clone(), rolling_back, role, &selected)
+        ..NodeUpdate::new(member, member.old_type.clone(), rolling_back, role, &selected)
     })
 }

@@ -5,18 +5,18 @@ use std::time::Duration;
 use esdb_rollout::codec::encode_command;
 use esdb_rollout::domain::ids::{InstanceId, UpdateId};
 use esdb_rollout::domain::instance::{Instance, InstanceState};
-use esdb_rollout::ports::Expected;
-use esdb_rollout::sim::model::{Fault, Record};
-use esdb_rollout::update::event::{
+use esdb_rollout::event::{
     ApprovalGranted, CancelRequested, Event, Gate, OnFailure, OnSilentNode, PauseRequested, ResumeRequested,
     RetryRequested, RollbackRequested, UpdateRequested,
 };
+use esdb_rollout::ports::Expected;
+use esdb_rollout::sim::model::{Fault, Record};
 use esdb_rollout_rig::{Rig, quick_world, request, world};
 use serde_json::json;
 use uuid::Uuid;
 
 async fn current_instance(rig: &Rig) -> InstanceId {
-    rig.read().await.state().in_hand.clone().unwrap().instance
+    rig.read().await.state().current.clone().unwrap().instance
 }
 
 /// Simulates an external change of an instance's type.

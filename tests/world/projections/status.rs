@@ -1,6 +1,6 @@
 //! What the projected status reports in particular situations.
 
-use esdb_rollout::update::state::{Recorded, fold};
+use esdb_rollout::lifecycle::state::{Recorded, fold};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -36,7 +36,7 @@ fn side_effects_of_a_node_update_are_shown_with_the_node() {
         let version_changes = count.saturating_sub(2).min(2);
         let left_in = folded.nodes.iter().find_map(|node| node.left_in.as_ref()).expect("a side effect");
         assert_eq!(left_in.matches("server 24.10.14, was 23.10.5.0").count(), version_changes, "{left_in}");
-        assert_eq!(folded.verdict, if count == changes.len() { "parked" } else { "running" });
+        assert_eq!(folded.verdict.name(), if count == changes.len() { "parked" } else { "running" });
     }
 }
 
@@ -97,7 +97,7 @@ fn the_park_of_a_precondition_ends_with_its_worker_or_with_the_wait_that_follows
         let records = records(&[&lines[..=at("NodeUpdated")], &[parked, next][..]].concat());
         let (projected, folded) = projected_and_folded(&records).expect("a trusted state");
         assert_eq!(projected, folded);
-        assert_eq!(folded.verdict, verdict, "{code}");
+        assert_eq!(folded.verdict.name(), verdict, "{code}");
     }
 
     // Any park ends with the wait of a later rollback.
@@ -105,7 +105,7 @@ fn the_park_of_a_precondition_ends_with_its_worker_or_with_the_wait_that_follows
     let more = [parked, Line::new("RollbackRequested", &json!({})), delayed("voterRestarted")];
     let (projected, folded) = projected_and_folded(&records(&[&lines[..=at("NodeUpdated")], &more].concat())).unwrap();
     assert_eq!(projected, folded);
-    assert_eq!(folded.verdict, "running");
+    assert_eq!(folded.verdict.name(), "running");
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn pauses_and_approvals_are_reported_during_a_node_update_and_a_rollback() {
         assert_eq!(folded.waiting.as_ref().unwrap().code, code);
 
         let reported = state_after(&records)["waiting"]["code"].clone();
-        let is_left_to_the_current_node = reported.is_null() && projected.in_hand.is_some();
+        let is_left_to_the_current_node = reported.is_null() && projected.current.is_some();
         assert!(reported == json!(code) || is_left_to_the_current_node, "{reported}, expected {code}");
     }
 }

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use esdb_rollout::event::Event;
+use esdb_rollout::lifecycle::state::Body;
 use esdb_rollout::sim::projections::Run;
-use esdb_rollout::update::event::Event;
-use esdb_rollout::update::state::Body;
-use esdb_rollout_core::aggregate::Spec;
-use esdb_rollout_core::update::event::Kind;
+use esdb_rollout_core::event::{Kind, Spec};
 use serde_json::{Value, json};
 use uuid::Uuid;
 

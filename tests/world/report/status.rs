@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout::domain::availability::{ClusterPoll, PolledNode};
-use esdb_rollout::views::trouble::{Account, Heard};
+use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
 
 use super::*;
 
@@ -20,14 +20,14 @@ fn and(mut events: Vec<Value>, event_type: &str, data: Value) -> Vec<Value> {
 }
 
 /// The status five seconds after the last event.
-fn status_with(events: &[Value], heard: &Heard) -> Account {
+fn status_with(events: &[Value], heard: &LiveObservations) -> UpdateStatus {
     let history = history(events);
     let update = UpdateId::from_stream(&StreamName::from(STREAM)).unwrap();
-    Account::in_history(update, &history, heard, history.state().last_at.unwrap() + Duration::from_secs(5))
+    UpdateStatus::in_history(update, &history, heard, history.state().last_at.unwrap() + Duration::from_secs(5))
 }
 
-pub(super) fn status(events: &[Value]) -> Account {
-    status_with(events, &Heard::default())
+pub(super) fn status(events: &[Value]) -> UpdateStatus {
+    status_with(events, &LiveObservations::default())
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
         let headline_has_word = headline.contains(&format!(": {word}")) && !headline.contains(", paused");
         let report_has_word = report.contains(&format!("result\n{word}"));
 
-        // The released JSON has no state of its own for a pause that waits for a node.
+        // The JSON has no state of its own for a pause that waits for a node.
         let json_word = if word == "pausing" { "paused" } else { word };
         let json_has_word = json["state"] == json_word;
 
@@ -105,7 +105,7 @@ fn an_observer_that_reaches_nothing_suspects_its_own_network() {
     let mut poll = ClusterPoll::default();
     let members = &history.state().plan.as_ref().unwrap().members;
     poll.nodes = members.iter().map(|member| PolledNode::silent(member.address.clone())).collect();
-    let heard = Heard::with_store_away(Duration::from_secs(70)).with_poll(history.state(), Some(&poll));
+    let heard = LiveObservations::with_store_away(Duration::from_secs(70)).with_poll(history.state(), Some(&poll));
 
     let notices = status_with(&events, &heard).status.notices;
     let about_the_network = notices.iter().filter(|n| n.remedy.as_ref().is_some_and(|remedy| remedy.contains("VPN")));
@@ -134,7 +134,7 @@ fn resume_is_advised_with_the_change_that_it_accepts_even_if_the_worker_is_dead(
     let events = until("changed-by-others", "UpdatePaused");
     let change = events.last().unwrap()["data"]["why"].as_str().unwrap();
     for silent in [None, Some(60.0)] {
-        let mut heard = Heard::default();
+        let mut heard = LiveObservations::default();
         heard.silent = silent;
         let text = status_with(&events, &heard).to_string();
         assert_eq!(text.matches(change).count(), 1, "{text}");

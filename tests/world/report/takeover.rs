@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::*;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 
 /// Adds a takeover 47 s after the first event of this type. A command that is stored meanwhile shows no worker.
 fn killed_after(name: &str, event_type: &str) -> Vec<Value> {
@@ -52,9 +52,14 @@ fn a_gap_is_shown_before_another_worker_takes_over() {
     let history = history(&events[..=positions(&events, "InstanceStopRequested")[0]]);
     let at = history.recorded().last().unwrap().at + Duration::from_secs(47);
     let phases = |silent| {
-        let mut heard = Heard::default();
+        let mut heard = LiveObservations::default();
         heard.silent = silent;
-        first_phases(&render(&Account::in_history(UpdateId(Uuid::nil()), &history, &heard, at), &history, at, None))
+        first_phases(&render(
+            &UpdateStatus::in_history(UpdateId(Uuid::nil()), &history, &heard, at),
+            &history,
+            at,
+            None,
+        ))
     };
     assert_eq!(phases(None), "stop 47s\n");
     assert_eq!(phases(Some(45.0)), "no worker for up to 47s\n");

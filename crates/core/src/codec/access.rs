@@ -13,8 +13,8 @@ use uuid::Uuid;
 use super::NAMESPACE;
 use crate::domain::ids::{ClusterName, NEXT_STREAM, Revision, StreamName, UpdateId};
 use crate::domain::reason::Code;
+use crate::event::Reason;
 use crate::ports::{NewEvent, StoredEvent};
-use crate::update::event::Reason;
 
 /// The group for operators that are neither admins nor in `$ops`.
 pub const GROUP: &str = "esdb-rollout";

@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 
 use crate::domain::ids::UPDATE_PREFIX;
 use crate::domain::words::{comma_list, json_error, json_type, list_items, quoted_json, trimmed};
-use crate::update::event::Event;
+use crate::event::Event;
 
 /// Fields that are not normalized: free text, and node names, which come from EC2 tags and may contain anything.
 const VERBATIM_FIELDS: [&str; 5] = ["by", "why", "node", "nodes", "resumes"];
@@ -139,7 +139,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::update::event::UpdateRequested;
+    use crate::event::UpdateRequested;
 
     fn request(more: Value) -> Result<Value, String> {
         let mut document = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });

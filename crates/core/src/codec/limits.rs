@@ -9,8 +9,8 @@
 use serde_json::Value;
 
 use super::{COMMAND_MAX, REQUEST_MAX, check_size};
+use crate::event::{Event, Kind};
 use crate::ports::NewEvent;
-use crate::update::event::{Event, Kind};
 
 /// Every release reads JSON with this many parts, counting those inside strings too. Never raise it for appends.
 const PARTS_MAX: usize = 10_000;

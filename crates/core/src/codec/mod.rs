@@ -17,10 +17,10 @@ use uuid::Uuid;
 use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
 use crate::domain::time::Moment;
 use crate::domain::words::truncate;
+use crate::event::fields::intended_command;
+use crate::event::{AdmissionEvent, CancelRequested, Event, Kind};
+use crate::lifecycle::state::{Body, Recorded, RequestExtras};
 use crate::ports::{NewEvent, Position, StoredEvent};
-use crate::update::event::{AdmissionEvent, CancelRequested, Event, Kind};
-use crate::update::fields::intended_command;
-use crate::update::state::{Body, Recorded, RequestExtras};
 
 pub use lenient::read_meant;
 pub use limits::{check_readable, parse_data, parse_metadata};

@@ -3,9 +3,8 @@
 use serde_json::Value;
 
 use super::{REQUEST_MAX, check_size, read_meant};
-use crate::update::event::UpdateRequested;
-use crate::update::fields::UnusedField;
-use crate::update::spec::Spec;
+use crate::event::fields::UnusedField;
+use crate::event::{Spec, UpdateRequested};
 
 /// Everything that a request's JSON contains.
 #[derive(Debug)]

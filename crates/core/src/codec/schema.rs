@@ -10,8 +10,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
 pub(crate) use self::request::SpecFields;
-use crate::aggregate::Spec;
-use crate::update::event::{AdmissionEvent, Event, Kind};
+use crate::event::{AdmissionEvent, Event, Kind, Spec};
 
 const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test -p esdb-rollout-core codec::schema";
 const SCHEMA: &str = "docs/events.schema.json";

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::limits::is_readable;
 use super::{FREE_TEXT_MAX, event_data, truncate};
-use crate::update::event::Event;
+use crate::event::Event;
 
 /// The fields that hold messages for people.
 const MESSAGES: [&str; 7] = ["detail", "found", "leftIn", "output", "reason", "remedy", "wanted"];

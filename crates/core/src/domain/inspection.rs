@@ -7,12 +7,6 @@ use std::fmt;
 use super::ec2::CallClass;
 use super::ids::InstanceId;
 
-// The released name.
-pub use self::Ec2Answer as Answer;
-
-// The released name.
-pub use self::IamAction as Verb;
-
 /// How many descriptions and dry runs a survey sends to EC2 at a time. The whole account shares EC2's rate limits.
 pub const CONCURRENT_EC2_READS: usize = 4;
 
@@ -94,7 +88,7 @@ pub enum Right {
     Unknown(Unanswered),
 }
 
-/// The remedy, if the message of a dry run's error has a code with which AWS restricts the whole account. The released
+/// The remedy, if the message of a dry run's error has a code with which AWS restricts the whole account.
 /// [`Unanswered`] and [`Right`] have no field for a code.
 pub fn account_restriction(why: &str) -> Option<&'static str> {
     let free_plan = (

@@ -3,7 +3,7 @@
 //! Streams store them and scripts match on them, so a code's text never changes. EC2's codes are in [`super::ec2`].
 //!
 //! Each row gives two constants. `Code::NAME` creates a check, rejection, wait, park, failure, warning or notice.
-//! `reason::NAME` is its text, for comparison with stored events and released types.
+//! `reason::NAME` is its text, for comparison with stored events.
 
 /// A code from the table. The field is private, so a code that the table lacks does not compile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

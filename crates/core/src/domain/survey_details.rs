@@ -1,4 +1,4 @@
-//! The inputs of preflight checks that the released `Survey` has no fields for.
+//! The inputs of preflight checks that outlast one `Survey`, because later checks reuse them.
 
 use std::collections::BTreeMap;
 

@@ -405,7 +405,7 @@ impl ClusterWatch {
     }
 
     /// Sets the node that is being updated. Its restarts are attributed to the update.
-    pub fn set_in_hand(&mut self, node: Option<&NodeName>) {
+    pub fn set_current(&mut self, node: Option<&NodeName>) {
         if self.current_node.as_ref() == node {
             return;
         }
@@ -862,9 +862,9 @@ mod tests {
         }
         poll(&mut watch, 13, 2);
         assert_eq!(age(&watch, 20), Some((7, false)), "an external restart");
-        watch.set_in_hand(Some(&node));
+        watch.set_current(Some(&node));
         poll(&mut watch, 21, 3);
-        watch.set_in_hand(None);
+        watch.set_current(None);
         assert_eq!(age(&watch, 22), Some((1, true)));
     }
 

@@ -10,14 +10,14 @@ use super::{
     Decision, Directive, Ending, Goal, HolderHeartbeat, LISTEN_FOR, Reason, Signals, Wait, WorkerFailure, is_paused,
     is_paused_by_apply,
 };
-use crate::aggregate::Update;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
+use crate::event::{AssignedBecause, Event};
 use crate::lease::LEASE;
-use crate::update::event::{AssignedBecause, Event};
-use crate::update::lifecycle::answer_command;
-use crate::update::limits::{EC2_CALL_TIMEOUT, TAKE_OVER_QUIET, TICKET_AFTER};
-use crate::update::state::{State, UnansweredCommand};
+use crate::lifecycle::limits::{EC2_CALL_TIMEOUT, RECOVERY_START_AFTER, TAKE_OVER_QUIET};
+use crate::lifecycle::state::{State, UnansweredCommand};
+use crate::lifecycle::steps::answer_command;
+use crate::update::Update;
 
 /// How long the event store may be unavailable. It may be the cluster that is being updated, but no election takes this
 /// long.
@@ -423,7 +423,7 @@ impl SessionContext<'_> {
     /// is safe, and relying on a dead one is not.
     fn needs_own_worker(&self) -> bool {
         let is_unattended = || self.left_to_another().is_none() && !self.is_listening();
-        let has_outage = self.signals.outage_since().is_some_and(|since| self.now.since(since) >= TICKET_AFTER);
+        let has_outage = self.signals.outage_since().is_some_and(|since| self.now.since(since) >= RECOVERY_START_AFTER);
         match self.signals.goal {
             Goal::Watch => false,
             Goal::Finish => is_unattended(),
@@ -493,7 +493,7 @@ impl SessionContext<'_> {
     fn node_is_stuck(&self) -> bool {
         let state = self.active.state();
         let cannot_start =
-            state.in_hand.as_ref().is_some_and(|node| node.started_type.is_none() && !node.failed_starts.is_empty());
+            state.current.as_ref().is_some_and(|node| node.started_type.is_none() && !node.failed_starts.is_empty());
         self.node_is_down() && (cannot_start || state.needs_a_person())
     }
 
@@ -504,7 +504,7 @@ impl SessionContext<'_> {
             return true;
         }
 
-        let is_between_nodes = state.plan.is_some() && state.in_hand.is_none();
+        let is_between_nodes = state.plan.is_some() && state.current.is_none();
         let will_be_held = state.held() && state.parked.is_none();
         let is_done = state.has_no_node_left() && self.active.due_canary().is_none();
         is_between_nodes && (is_done || will_be_held)

@@ -16,10 +16,10 @@ pub use members::{MemberChecks, Members};
 pub use signals::{HolderHeartbeat, LISTEN_FOR, OwnWorker, Signals, WorkerFailure};
 
 use crate::domain::ids::{NodeName, Revision};
-use crate::update::state::{End, State};
+use crate::lifecycle::state::{End, State};
 
 /// The `by` of the pauses and resumptions that `apply` requests.
-pub const BY_APPLY: &str = crate::update::state::BY_APPLY;
+pub const BY_APPLY: &str = crate::lifecycle::state::BY_APPLY;
 
 /// How far a command takes its update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

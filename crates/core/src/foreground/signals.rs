@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Goal, MemberChecks, Reason, is_paused};
-use crate::aggregate::Update;
 use crate::domain::ids::{Incarnation, Revision};
 use crate::domain::time::Moment;
 use crate::lease::HEARTBEAT_EVERY;
+use crate::update::Update;
 
 /// Every running worker sends a heartbeat within this time: two intervals, plus the time that an append can take.
 pub const LISTEN_FOR: Duration = HEARTBEAT_EVERY.saturating_mul(2).saturating_add(Duration::from_secs(2));

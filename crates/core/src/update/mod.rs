@@ -1,38 +1,155 @@
-//! Start here. An update changes a cluster one node at a time, and this module is enough for a plain resize:
+//! The aggregate for every operation: one fold ([`Update::evolve`]) and one decision function ([`Update::decide`]).
 //!
-//! 1. [`event`] has what is stored, and [`state`] folds it.
-//! 2. [`plan`] checks the request, and orders the nodes.
-//! 3. `lifecycle/` proposes each step that takes a node out of service and returns it. Its `mod.rs` follows one node
-//!    through a resize.
-//! 4. [`safety`] says whether the quorum allows a stop, and [`audit`] checks each call again by its own rules.
+//! [`crate::lifecycle`] has the order, the pre-stop checks, the stop, the start and the catch-up. Each folder of
+//! `features/` adds its own state and steps. `fold/` and `decide/` have what they share, and the rules that are too
+//! small for a folder.
 //!
-//! The type that a worker runs, [`Update`](crate::aggregate::Update), is in `aggregate/mod.rs`. It contains this
-//! module's state, and adds features such as the canary and hooks.
-//!
-//! This module is pure: it uses no I/O, clock or randomness, and depends only on [`crate::domain`].
+//! The module is pure: no I/O, clock or randomness.
 
-// Adding an event or a state must force a review of every match.
-#![deny(clippy::wildcard_enum_match_arm)]
+mod cluster_sizes;
+mod current_node;
+mod decide;
+mod decision;
+mod end_warnings;
+mod features;
+mod fold;
+pub mod follow_up;
+mod guard;
+mod history;
+mod queries;
+mod recovery_start;
+mod requested_members;
+mod signals;
+mod unused_fields;
 
-pub mod action;
-pub mod audit;
-pub(crate) mod canary;
-pub mod event;
-pub mod fields;
-mod flags;
-pub mod lifecycle;
-pub mod limits;
-pub(crate) mod manual_resignation;
-pub mod measurement;
-pub mod observed;
-pub(crate) mod old_streams;
-pub mod operation;
-pub mod plan;
-pub(crate) mod refusal;
-mod region;
-pub mod safety;
-pub(crate) mod spec;
-pub mod state;
-mod strategy;
-pub mod task;
-pub mod window;
+pub use crate::lifecycle::manual_resignation::resign_by_hand;
+pub use cluster_sizes::ClusterSizes;
+pub use current_node::{Activity, CurrentNode, Service, means_down};
+pub use decision::*;
+pub use features::auto_scaling::{GroupWatch, RecoverySuspension, SuspensionPermit};
+pub use features::canary::{Canary, CanaryWatch};
+pub use features::capacity::ReservationWatch;
+pub use features::hooks::HealthWatch;
+pub use features::outages::{Outage, OutageWatch};
+pub use features::peer_calls::{AcceptedCalls, PeerCallsWatch};
+pub use features::probe::{ProbeStatus, ProbeWatch};
+pub use features::scavenge::ScavengePoll;
+pub use features::workloads::{WorkloadError, WorkloadList, WorkloadRead, WorkloadWatch};
+pub use guard::{StoppedInstances, has_leftover_tag};
+pub use history::{History, describe_foreign_change};
+pub use queries::{LastRun, ProbeResult, Warning};
+pub use recovery_start::RecoveryStart;
+pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, Signals, WorkerSetup};
+
+use crate::domain::ids::{Address, UpdateId};
+use crate::event::fields::UnusedField;
+use crate::event::{Event, ManagedNode, NodeEstimate, Spec, UpdatePlanned};
+use crate::lifecycle::state::{Recorded, State};
+
+/// The state of one update: the fold of its stream.
+#[derive(Clone, Debug, Default)]
+pub struct Update {
+    spec: Spec,
+    unused_fields: Vec<UnusedField>,
+    /// The members that the requester saw. Empty if it recorded none.
+    requested_members: Vec<Address>,
+    state: State,
+    current: fold::CurrentNodeFacts,
+    task: fold::TaskState,
+    hooks: features::hooks::HookState,
+    capacity: features::capacity::CapacityState,
+    groups: features::auto_scaling::GroupsState,
+    probe: features::probe::ProbeState,
+    canary: features::canary::CanaryState,
+    failovers: fold::Failovers,
+    peer_calls: features::peer_calls::PeerCallsState,
+    overrides: fold::Overrides,
+    license: fold::LicenseState,
+    data_losses: fold::DataLosses,
+    versions: fold::ChangedVersions,
+    processes: fold::StartedProcesses,
+    delays: fold::RecordedDelays,
+    silence: fold::RecordedSilence,
+    outages: features::outages::Outages,
+    down_members: fold::DownMembers,
+    workloads: features::workloads::RecordedWorkloads,
+    /// The latest request to supersede this update. `State` keeps only the first cancellation.
+    successor: Option<UpdateId>,
+    warnings: Vec<Warning>,
+    seconds_per_node: Option<f64>,
+    estimates: Vec<NodeEstimate>,
+    managed: Vec<ManagedNode>,
+}
+
+impl Update {
+    /// Folds the next event. A duplicate is ignored.
+    pub fn evolve(&mut self, recorded: &Recorded) {
+        if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
+            return;
+        }
+
+        let changed_priority = self.changed_priority();
+        let event = recorded.event();
+        if let Some(request) = recorded.request() {
+            self.spec = request.spec.clone();
+            self.unused_fields.clone_from(&recorded.request_extras.unused_fields);
+            self.requested_members.clone_from(&recorded.request_extras.members);
+        }
+
+        let folded = fold::Folded { recorded, event };
+        let is_applied = self.state.try_evolve(recorded);
+        let retried = self.overrides.retried_gate(folded, &self.state);
+
+        // Capacity must be released, groups resumed, and measurements and data losses kept even if the history is
+        // illegal.
+        if let Some(Event::CancelRequested(cancel)) = event {
+            self.successor = cancel.superseded_by.or(self.successor);
+        }
+        self.capacity.evolve(folded);
+        self.groups.evolve(folded, retried);
+        self.data_losses.evolve(folded, &self.state, retried);
+        self.probe.evolve(folded);
+        self.canary.evolve(folded, &self.state, retried);
+        if !self.spec.operation.leaves_the_node_serving() {
+            self.processes.evolve(folded);
+        }
+        self.delays.evolve(folded, &self.state);
+        self.silence.evolve(folded);
+        self.workloads.evolve(folded);
+        self.outages.evolve(folded, &self.state);
+
+        if !is_applied {
+            return;
+        }
+
+        if let Some(Event::UpdatePlanned(UpdatePlanned { details: Some(planned), .. })) = event {
+            self.seconds_per_node = planned.seconds_per_node;
+            self.estimates.clone_from(&planned.estimates);
+            self.managed.clone_from(&planned.managed);
+        }
+        self.current.evolve(folded, &self.state);
+        self.task.evolve(folded);
+        self.hooks.evolve(folded, &self.state);
+        self.overrides.evolve(folded, &self.state);
+        self.license.evolve(folded);
+        self.versions.evolve(folded);
+        self.down_members.evolve(folded, &self.state);
+        self.failovers.evolve(folded, retried);
+        self.peer_calls.evolve(folded, &self.state, retried);
+
+        if event.is_some_and(Event::ends_the_update) {
+            self.note_end_warnings(changed_priority);
+        }
+        self.note_warning(folded);
+    }
+
+    /// The operation and its options.
+    pub fn spec(&self) -> &Spec {
+        &self.spec
+    }
+
+    /// The node lifecycle.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+}

@@ -38,7 +38,6 @@ mod wrong_account;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::ResolvedSpec;
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::Reservation;
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, View};
@@ -49,14 +48,15 @@ use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, InstanceDetails, 
 use esdb_rollout_core::domain::reason::{STOP_NOT_DONE, TURNED_BACK};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::domain::watch::{Answer, ClusterWatch};
-use esdb_rollout_core::update::action::{Action, Call, Warrant};
-use esdb_rollout_core::update::audit::{audit, audit_capacity};
-use esdb_rollout_core::update::event::Event;
-use esdb_rollout_core::update::lifecycle::{AddedFacts, Proposal, Restarts, propose};
-use esdb_rollout_core::update::limits::TAKE_OVER_QUIET;
-use esdb_rollout_core::update::observed::{InstanceSeen, IntentInHand, Observed, Policy, StoreSeen};
-use esdb_rollout_core::update::safety::{self, Blocker};
-use esdb_rollout_core::update::state::{Body, Recorded, State, Step, fold};
+use esdb_rollout_core::event::Event;
+use esdb_rollout_core::lifecycle::action::{Action, Call, Warrant};
+use esdb_rollout_core::lifecycle::audit::{audit, audit_capacity};
+use esdb_rollout_core::lifecycle::limits::TAKE_OVER_QUIET;
+use esdb_rollout_core::lifecycle::observed::{CurrentIntent, InstanceSeen, Observed, Policy, StoreSeen};
+use esdb_rollout_core::lifecycle::safety::{self, Blocker};
+use esdb_rollout_core::lifecycle::state::{Body, Recorded, State, Step, fold};
+use esdb_rollout_core::lifecycle::steps::{AddedFacts, Proposal, Restarts, propose};
+use esdb_rollout_core::plan::ResolvedSpec;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -144,14 +144,14 @@ struct Scenario {
     description_age: u64,
     /// Whether fencing is enabled.
     fence: bool,
-    intent: Option<IntentInHand>,
+    intent: Option<CurrentIntent>,
     store: StoreSeen,
     me: Incarnation,
     /// The instance that this worker runs on.
     own_instance: Option<InstanceId>,
     took_over_at: Option<Moment>,
     /// Whether the node has recovered since its stop, which ends the permission for a recovery start.
-    ticket_spent: bool,
+    recovery_start_spent: bool,
     /// The instance type that EC2 reports.
     instance_type: &'static str,
     /// How long appends have been failing, in seconds.
@@ -231,7 +231,7 @@ fn valid() -> Scenario {
         tags: [Some(tag(UPDATE, 4)), None],
         description_age: 0,
         fence: true,
-        intent: Some(IntentInHand {
+        intent: Some(CurrentIntent {
             revision: Revision(5),
             first_sent: ago(1),
             acknowledged: Some(ago(1)),
@@ -241,7 +241,7 @@ fn valid() -> Scenario {
         me: ME,
         own_instance: None,
         took_over_at: None,
-        ticket_spent: false,
+        recovery_start_spent: false,
         appends_fail: None,
         instance_type: "a.old",
         action: Action { node: name(0), call: stop(0), warrant: Warrant::Intent(Revision(5)) },
@@ -357,15 +357,15 @@ impl Scenario {
 
     /// The pre-stop blockers of the first node.
     fn blockers(&self) -> Vec<Blocker> {
-        self.judge(|scene| safety::stop_blockers(scene, &name(0)))
+        self.judge(|input| safety::stop_blockers(input, &name(0)))
     }
 
     /// Calls `judge` with the inputs of the pre-stop checks.
-    fn judge<T>(&self, judge: impl FnOnce(&safety::Scene<'_>) -> T) -> T {
+    fn judge<T>(&self, judge: impl FnOnce(&safety::PreStopInput<'_>) -> T) -> T {
         self.evaluate(|state, observed| {
             let max_delay = observed.policy.max_replication_delay;
             let plan = state.plan.as_ref().unwrap();
-            judge(&safety::Scene { state, plan, watch: observed.watch, max_delay, now: NOW })
+            judge(&safety::PreStopInput { state, plan, watch: observed.watch, max_delay, now: NOW })
         })
     }
 
@@ -422,8 +422,8 @@ impl Scenario {
             instances: &BTreeMap::from([(id(0), first), (id(LEADER), leaders)]),
             fleet_trouble: None,
             intent: self.intent.as_ref(),
-            ticket_called: None,
-            ticket_type: None,
+            recovery_start_called: None,
+            recovery_start_type: None,
             appends_fail_since: self.appends_fail.map(ago),
             store: &self.store,
             survey: None,
@@ -437,8 +437,8 @@ impl Scenario {
             },
             own_instance: self.own_instance.as_ref(),
             took_over_at: self.took_over_at,
-            ticket_spent: self.ticket_spent,
-            ticket_in_vain: false,
+            recovery_start_spent: self.recovery_start_spent,
+            recovery_start_in_vain: false,
             wall: jiff::Timestamp::UNIX_EPOCH,
         };
         evaluate(state, &observed)
@@ -477,7 +477,7 @@ fn spec_of(state: &State) -> ResolvedSpec {
 
 /// Estimates the restarts, which [`State`] does not count, from the failed attempts to restore the original type.
 fn restarts(state: &State) -> Restarts {
-    let Some(current) = &state.in_hand else { return Restarts::default() };
+    let Some(current) = &state.current else { return Restarts::default() };
     let failures = &current.failed_starts;
     if current.started_type.is_none() {
         return Restarts { count: 0, failures_since_stop: failures.len() };
@@ -512,7 +512,7 @@ fn a_pause_or_cancellation_aborts_a_pending_stop() {
 #[test]
 fn an_expired_stop_intent_is_retried_or_aborted_even_if_the_node_is_unresponsive() {
     let mut s = Scenario { silent: vec![0], polls: DOWN, fence: false, ..valid() };
-    let expired = IntentInHand { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None };
+    let expired = CurrentIntent { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None };
     s.intent = Some(expired);
     let is_retried = |next| matches!(next, Proposal::Record(f) if matches!(f[..], [Event::InstanceStopRequested(_)]));
     assert!(is_retried(s.next()), "{:?}", s.next());
@@ -540,7 +540,7 @@ fn a_start_that_was_not_called_has_not_failed() {
     s.silent = vec![0];
     s.pending_seen = true;
 
-    let read_back = |at| IntentInHand { revision: Revision(7), first_sent: at, acknowledged: None, called: None };
+    let read_back = |at| CurrentIntent { revision: Revision(7), first_sent: at, acknowledged: None, called: None };
     s.intent = Some(read_back(ago(2)));
     assert!(s.next().waiting().is_some_and(|w| w.code == "storeAwaited"), "{:?}", s.next());
 
@@ -589,7 +589,7 @@ fn node_recovery_comes_before_acknowledging_commands() {
     s.store = StoreSeen { away_since: Some(Moment::default()), leader_reported: Some(false), ..StoreSeen::default() };
     let starts = |next: Proposal| match next {
         Proposal::Act(a) => {
-            a.call == Call::StartInstance { instance: id(0) } && a.warrant == Warrant::ReturnTicket(Revision(5))
+            a.call == Call::StartInstance { instance: id(0) } && a.warrant == Warrant::RecoveryStart(Revision(5))
         }
         _ => false,
     };
@@ -622,7 +622,7 @@ fn each_unsafe_stop_violates_its_rule() {
         (
             "S4",
             "a recovery start does not authorize a stop",
-            Box::new(|s| s.action.warrant = Warrant::ReturnTicket(Revision(5))),
+            Box::new(|s| s.action.warrant = Warrant::RecoveryStart(Revision(5))),
         ),
         ("S5", "not the current node", Box::new(|s| s.action.node = name(2))),
         ("S5", "another node's instance", Box::new(|s| s.action.call = stop(2))),
@@ -695,8 +695,8 @@ fn each_unsafe_stop_violates_its_rule() {
             // The pre-stop checks also block it, independently of the audit.
             let is_blocked = !scenario.blockers().is_empty()
                 || scenario
-                    .judge(|scene| {
-                        safety::restarted_voters(scene, &name(0)).into_iter().min_by_key(|found| found.runs_for)
+                    .judge(|input| {
+                        safety::restarted_voters(input, &name(0)).into_iter().min_by_key(|found| found.runs_for)
                     })
                     .is_some();
             if matches!(rule, "S2" | "S3" | SAFETY) {
@@ -858,7 +858,7 @@ fn untagging() -> Scenario {
         call: Call::Untag { instance: id(0), value: tag(UPDATE, 5) },
         warrant: Warrant::Intent(Revision(6)),
     };
-    scenario.intent = scenario.intent.map(|i| IntentInHand { revision: Revision(6), ..i });
+    scenario.intent = scenario.intent.map(|i| CurrentIntent { revision: Revision(6), ..i });
     scenario
 }
 
@@ -936,7 +936,7 @@ fn a_recovery_start_authorizes_only_the_start() {
 
     // The instance is stopped, and the event store has had no leader for ten seconds.
     let recovering_with = |call: Call| Scenario {
-        action: Action { node: name(0), call, warrant: Warrant::ReturnTicket(Revision(5)) },
+        action: Action { node: name(0), call, warrant: Warrant::RecoveryStart(Revision(5)) },
         instance_state: InstanceState::Stopped,
         silent: vec![0, 1, 2],
         intent: None,
@@ -953,7 +953,7 @@ fn a_recovery_start_authorizes_only_the_start() {
     // The situation, its scenario, and the violated rule, if any.
     let table = [
         ("the store has no leader", allowed(), None),
-        ("the node has recovered since its stop", Scenario { ticket_spent: true, ..allowed() }, Some("S4")),
+        ("the node has recovered since its stop", Scenario { recovery_start_spent: true, ..allowed() }, Some("S4")),
         ("the description is stale", Scenario { description_age: 6, ..allowed() }, Some("S6")),
         ("the instance has another update's tag", tagged_by_another(), Some("S9")),
         ("the same, with fencing disabled", Scenario { fence: false, ..tagged_by_another() }, None),
@@ -994,7 +994,7 @@ fn calling(call: Call, n: usize, facts: &[(&'static str, Value)]) -> Scenario {
     }
 
     let revision = Revision(s.events.len() as u64 - 1);
-    s.intent = Some(IntentInHand { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called: None });
+    s.intent = Some(CurrentIntent { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called: None });
     s.action = Action { node: name(n), call, warrant: Warrant::Intent(revision) };
     s
 }

@@ -255,10 +255,12 @@ impl World {
             return Ok(None);
         };
 
-        let mut group = Group::default();
-        group.name = name.to_owned();
-        group.suspended = settings.suspended.clone();
-        group.members = self.members_of(name).map(|(n, member)| self.describe_member(n, member)).collect();
+        let mut group = Group {
+            name: name.to_owned(),
+            suspended: settings.suspended.clone(),
+            members: self.members_of(name).map(|(n, member)| self.describe_member(n, member)).collect(),
+            ..Group::default()
+        };
         group.health_checks.insert(if settings.load_balancer { "ELB" } else { "EC2" }.to_owned());
         if settings.load_balancer {
             group.load_balancers.push(target_group(name));
@@ -362,12 +364,13 @@ impl World {
         };
         let instance = if system == "ok" && self.auto_scaling.impaired.contains(&n) { "impaired" } else { system };
 
-        let mut checks = StatusChecks::default();
-        checks.state = state;
-        checks.system = system.to_owned();
-        checks.instance = instance.to_owned();
-        checks.application = self.auto_scaling.impaired_applications.contains(&n).then(|| "impaired".to_owned());
-        checks
+        StatusChecks {
+            state,
+            system: system.to_owned(),
+            instance: instance.to_owned(),
+            application: self.auto_scaling.impaired_applications.contains(&n).then(|| "impaired".to_owned()),
+            ..StatusChecks::default()
+        }
     }
 
     /// `DescribeVolumes`: the volumes of these instances with their attachments. Each volume holds a database; root
@@ -376,11 +379,13 @@ impl World {
         let mut attached = Vec::new();
         for volume in self.volumes(ids)? {
             let n = self.machine(&volume.instance)?;
-            let mut described = AttachedVolume::default();
-            described.id = volume.id;
-            described.instance = volume.instance;
-            described.size_gib = self.nodes[n].volume.size >> 30;
-            described.delete_on_termination = self.auto_scaling.volume_is_deleted.contains(&n);
+            let described = AttachedVolume {
+                id: volume.id,
+                instance: volume.instance,
+                size_gib: self.nodes[n].volume.size >> 30,
+                delete_on_termination: self.auto_scaling.volume_is_deleted.contains(&n),
+                ..AttachedVolume::default()
+            };
             attached.push(described);
         }
         Ok(attached)

@@ -82,8 +82,7 @@ impl World {
 
     /// Starts a scavenge on a node and returns its id, or `None` if one is already running.
     pub fn start_scavenge(&mut self, n: NodeIx, throttle_percent: u32) -> Option<String> {
-        let mut options = Scavenge::default();
-        options.throttle_percent = Some(throttle_percent);
+        let options = Scavenge { throttle_percent: Some(throttle_percent), ..Scavenge::default() };
         self.start_scavenge_with(n, &options, false)
     }
 

@@ -8,18 +8,18 @@ use serde::Serialize;
 use crate::advice::notices::canary::{is_left_leading, measurements};
 use crate::advice::notices::notice::Notice;
 use crate::advice::steps::{Action, Step};
-use crate::aggregate::{Canary, History, Operation, resign_by_hand};
 use crate::domain::ec2::lacks_capacity;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::reason;
+use crate::event::{CanarySelected, Event, Operation, Outcome, UpdateRequested};
+use crate::lifecycle::state::{End, FirstFailure, State};
 use crate::recorded::events;
 use crate::recorded::start_error::StartError;
 use crate::recorded::task_failure::TaskFailure;
 use crate::summary::progress::Progress;
 use crate::text::names;
 use crate::text::operation::on_node;
-use crate::update::event::{CanarySelected, Event, Outcome, UpdateRequested};
-use crate::update::state::{End, FirstFailure, State};
+use crate::update::{Canary, History, resign_by_hand};
 
 /// What a suggested command has in place of an instance type that the user must choose.
 const ANY_TYPE: &str = "TYPE";

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::advice::account::Account;
+use crate::advice::account::UpdateStatus;
 use crate::advice::cluster::Status;
 use crate::advice::final_alerts::final_alerts;
-use crate::aggregate::History;
 use crate::domain::auto_scaling::REPLACING_PROCESSES;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::DATA_LOST;
-use crate::update::event::{Event, NodeResult, Role, UpdatePlanned};
-use crate::update::plan::UNIDENTIFIED_VOTER;
-use crate::update::state::{End, Recorded};
+use crate::event::{Event, NodeResult, Role, UpdatePlanned};
+use crate::lifecycle::state::{End, Recorded};
+use crate::update::History;
+use esdb_rollout_core::plan::UNIDENTIFIED_VOTER;
 
 /// Processes, by the name of their Auto Scaling group.
 type Processes = BTreeMap<String, BTreeSet<String>>;
@@ -35,7 +35,7 @@ pub struct Findings {
 }
 
 impl Findings {
-    pub fn of(history: &History, account: &Account) -> Self {
+    pub fn of(history: &History, account: &UpdateStatus) -> Self {
         let down = account.absences.iter().filter(|absence| absence.is_down).map(|absence| &absence.node);
         // The name of a voter that the plan lacks may be an address, or that of a retired node.
         let known = |node: &NodeName| match history.state().member(node) {

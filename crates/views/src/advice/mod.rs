@@ -1,15 +1,15 @@
-//! What an operator should know and do: one status for every output. Start at `Account::build`, in `account.rs`.
+//! What an operator should know and do: one status for every output. Start at `UpdateStatus::build`, in `account.rs`.
 //!
 //! ```text
 //! stream ─▶ Update::current_node ─┐
 //! ClusterPoller ─▶ ClusterPoll ───┼─▶ Account, with its Status ─▶ terminal, API, page, report, alerts, metrics
-//! heartbeats ─▶ Heard ────────────┘
+//! heartbeats ─▶ LiveObservations ─┘
 //! ```
 //!
 //! | question | module |
 //! | --- | --- |
 //! | Is the cluster healthy? | `cluster` |
-//! | What should an operator know? | `notices`, and `trouble` for the released form of the update's problem |
+//! | What should an operator know? | `notices`, and `trouble` for the update's problem, as JSON has it |
 //! | What should they do? | `steps` |
 //! | Why did it fail? | `failure` |
 //! | Does the update's end raise an alert? | `final_alerts` and `final_incident` |

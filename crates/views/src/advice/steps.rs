@@ -7,21 +7,21 @@ use serde::Serialize;
 
 use crate::advice::cluster::Status;
 use crate::advice::notices::notice::{Notice, Severity};
-use crate::aggregate::{Activity, CurrentNode, History, resign_by_hand};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason;
 use crate::domain::reason::{INSTANCE_STOPPED, OTHER_INSTANCE_OFF, QUORUM_LOST, STORE_AWAY, VOTER_DOWN};
+use crate::event::{Gate, GateName};
 use crate::foreground::is_paused_by_an_operator;
-use crate::observed::heard::Heard;
+use crate::lifecycle::state::State;
+use crate::observed::heard::LiveObservations;
 use crate::recorded::canary::unproven_leader;
 use crate::text::codes::is_of_the_cluster;
 pub use crate::text::commands::apply_command;
 use crate::text::commands::{CHECK_THE_DATA, approve_command, resume_command, start_command};
 use crate::text::gate::Override;
 use crate::text::{plain, quoted};
-use crate::update::event::{Gate, GateName};
-use crate::update::state::State;
+use crate::update::{Activity, CurrentNode, History, resign_by_hand};
 
 /// For this long after a resize has ended, the new type is a suspect if a voter fails.
 const SUSPECT_FOR: SignedDuration = SignedDuration::from_hours(1);
@@ -168,7 +168,7 @@ pub(crate) struct Situation<'a> {
     pub update: UpdateId,
     pub state: &'a State,
     pub history: &'a History,
-    pub heard: &'a Heard,
+    pub heard: &'a LiveObservations,
 }
 
 /// Returns the steps for a cluster, and for its update with that update's own problem. Marks the notices whose remedies
@@ -342,7 +342,7 @@ impl<'a> Situation<'a> {
             "fix the cause{}",
             if heard.is_foreground { "" } else { ", and the update continues automatically" }
         );
-        let is_verifying = problem.code == reason::INSTANCE_UNSEEN && state.in_hand.is_none();
+        let is_verifying = problem.code == reason::INSTANCE_UNSEEN && state.current.is_none();
 
         let step = match (problem.code.as_str(), self.gate(problem)) {
             (reason::PAUSED | reason::APPROVAL_AWAITED | reason::NO_WORKER, _) => return None,

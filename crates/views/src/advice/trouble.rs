@@ -1,17 +1,14 @@
-//! The live observations from which an update's problem is diagnosed, and the released form of that problem.
-//!
-//! Two released names differ from today's terms: [`Trouble`] is a problem that needs attention, and [`Heard`] has the
-//! liveness of the worker.
+//! The live observations from which an update's problem is diagnosed, and that problem as the JSON field `trouble`.
 
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::Serialize;
 
-pub use super::account::Account;
+pub use super::account::UpdateStatus;
 use crate::advice::notices::notice::{self, Notice};
 use crate::domain::ids::NodeName;
-pub use crate::observed::heard::{Heard, Restarts, STORE_AWAY_AFTER};
+pub use crate::observed::heard::{LiveObservations, Restarts, STORE_AWAY_AFTER};
 use crate::recorded::why::Why;
 pub use crate::text::codes::is_observed;
 use crate::text::length;
@@ -46,7 +43,6 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// The released form of an alert.
     pub(crate) fn of(alert: &Notice, at: Timestamp) -> Self {
         let Notice { node, title, since, next_try, key, lasted, .. } = alert.clone();
         Self { title: title.unwrap_or_default(), node, since, next_try, why: alert.why(), key, lasted, at }
@@ -60,10 +56,5 @@ impl Trouble {
     /// The headline, cause and remedy in one line.
     pub fn line(&self) -> String {
         format!("{}: {}", self.headline(), self.why.line())
-    }
-
-    /// Whether the problem comes from live observations and is not recorded in the update's history.
-    pub fn is_heard(&self) -> bool {
-        is_observed(&self.why.code)
     }
 }

@@ -1,17 +1,17 @@
-//! The one answer to which nodes are out. The released `notRunning` and `outOfService` are selections from it.
+//! The one answer to which nodes are out. The JSON fields `notRunning` and `outOfService` are selections from it.
 
 use jiff::Timestamp;
 
-use crate::aggregate::{CurrentNode, History, Service};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::OTHER_INSTANCE_OFF;
-use crate::observed::heard::Heard;
+use crate::event::NodeResult;
+use crate::lifecycle::state::{End, NodeUpdate, State, Step};
+use crate::observed::heard::LiveObservations;
 use crate::observed::members::Member;
 use crate::recorded::current_node::down_since;
 use crate::text::repair::{DownNode, repair};
-use crate::update::event::NodeResult;
-use crate::update::state::{End, InHand, State, Step};
+use crate::update::{CurrentNode, History, Service};
 
 /// A node that is down, or that the update has out of service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub struct Absence {
 }
 
 /// The absences that the update accounts for: its current node, and the nodes that its events list as not running.
-pub(crate) fn of_update(state: &State, history: &History, heard: &Heard, now: Timestamp) -> Vec<Absence> {
+pub(crate) fn of_update(state: &State, history: &History, heard: &LiveObservations, now: Timestamp) -> Vec<Absence> {
     if let Some(end) = &state.end {
         return listed_by(end).iter().map(|node| left_down(node, state, history, heard)).collect();
     }
@@ -49,8 +49,8 @@ pub(crate) fn of_update(state: &State, history: &History, heard: &Heard, now: Ti
 }
 
 /// The absence of a node that the stream records as down.
-fn recorded_down(node: &NodeName, state: &State, history: &History, heard: &Heard) -> Absence {
-    let is_current = state.in_hand.as_ref().is_some_and(|current| current.node == *node);
+fn recorded_down(node: &NodeName, state: &State, history: &History, heard: &LiveObservations) -> Absence {
+    let is_current = state.current.as_ref().is_some_and(|current| current.node == *node);
     let is_updated =
         !is_current && state.results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Updated);
     let since = match history.update().open_outage(Some(node)) {
@@ -71,17 +71,17 @@ fn recorded_down(node: &NodeName, state: &State, history: &History, heard: &Hear
 }
 
 /// The absence of the current node, if it is down or out of service.
-fn of_current_node(state: &State, history: &History, heard: &Heard, now: Timestamp) -> Option<Absence> {
+fn of_current_node(state: &State, history: &History, heard: &LiveObservations, now: Timestamp) -> Option<Absence> {
     let current = CurrentNode::of(state, history.update())?;
     let mut absence = recorded_down(current.node, state, history, heard);
 
     // A requested stop may be held back for any length of time.
-    let still_serves = absence.serves && state.in_hand.as_ref().is_some_and(|node| node.step == Step::Stopping);
+    let still_serves = absence.serves && state.current.as_ref().is_some_and(|node| node.step == Step::Stopping);
     absence.is_down = (current.service == Service::Down && !still_serves) || is_found_down(&current, heard);
     absence.is_out_of_service = current.activity.is_under_way() || current.is_restart_expected;
 
     // During a command or scavenge, a node is out only while the poll shows that it does not serve.
-    let has_served = current.service == Service::Up && state.in_hand.as_ref().is_some_and(InHand::ran_on);
+    let has_served = current.service == Service::Up && state.current.as_ref().is_some_and(NodeUpdate::ran_on);
     if current.service == Service::InTask || has_served {
         match heard.polled(state, current.node) {
             Some(polled) if !polled.serves() => {
@@ -95,7 +95,7 @@ fn of_current_node(state: &State, history: &History, heard: &Heard, now: Timesta
 }
 
 /// The absence of a node that the update's final event lists as not running.
-fn left_down(node: &NodeName, state: &State, history: &History, heard: &Heard) -> Absence {
+fn left_down(node: &NodeName, state: &State, history: &History, heard: &LiveObservations) -> Absence {
     let update = history.update();
     let recorded_state = if update.is_terminated(node) {
         Some(InstanceState::Terminated)
@@ -142,7 +142,7 @@ pub(crate) fn add_members(absences: &mut Vec<Absence>, down: &[Member]) {
 }
 
 /// Whether the caller's own poll found the current node down during its task, which the stream may not show yet.
-pub(crate) fn is_found_down(current: &CurrentNode<'_>, heard: &Heard) -> bool {
+pub(crate) fn is_found_down(current: &CurrentNode<'_>, heard: &LiveObservations) -> bool {
     heard.current_node_unresponsive && matches!(current.service, Service::InTask | Service::AwaitsRestart)
 }
 

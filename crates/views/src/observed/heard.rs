@@ -4,16 +4,16 @@ use std::time::Duration;
 
 use crate::domain::availability::{ClusterPoll, PolledNode};
 use crate::domain::ids::{Address, NodeName};
+use crate::event::{PlannedMember, Role};
 use crate::lease::Elders;
+use crate::lifecycle::limits::RECOVERY_START_AFTER;
+use crate::lifecycle::state::State;
 use crate::recorded::current_node::under_way;
 use crate::recorded::why::Why;
-use crate::update::event::{PlannedMember, Role};
-use crate::update::limits::TICKET_AFTER;
-use crate::update::state::State;
 
 /// Live observations that supplement an update's history.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Heard {
+pub struct LiveObservations {
     /// The reason why no worker can pick up the update, if the streams of other updates show one.
     pub held_back: Option<Why>,
     /// Seconds since the lease holder's last heartbeat, if it is unresponsive.
@@ -39,7 +39,7 @@ pub struct Heard {
     pub(crate) is_overdue: bool,
 }
 
-impl Heard {
+impl LiveObservations {
     /// The observations when the event store has been unavailable for this long and nothing else is known.
     pub fn with_store_away(duration: Duration) -> Self {
         Self { store_away: Some(duration.as_secs_f64()), ..Self::default() }
@@ -78,7 +78,7 @@ impl Heard {
     /// Adds a poll of the cluster's nodes. Only the cluster's latest update may be given one.
     pub fn with_poll(mut self, state: &State, poll: Option<&ClusterPoll>) -> Self {
         if let Some(poll) = poll
-            && let Some(current) = &state.in_hand
+            && let Some(current) = &state.current
             && let Some(member) = state.member(&current.node)
             && let Some(polled) = poll.node(&member.address)
             && polled.verdict().is_down()
@@ -131,7 +131,7 @@ impl Heard {
 }
 
 /// An outage of the event store that lasts this long is not just a leader election.
-pub const STORE_AWAY_AFTER: Duration = TICKET_AFTER;
+pub const STORE_AWAY_AFTER: Duration = RECOVERY_START_AFTER;
 
 /// A worker's crash loop.
 #[derive(Clone, Copy, Debug, PartialEq)]

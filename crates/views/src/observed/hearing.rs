@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::domain::ids::{Incarnation, Revision, WorkerName};
 use crate::domain::time::Moment;
 use crate::lease::{Elders, HEARTBEAT_EVERY, LEASE};
-use crate::observed::heard::{Heard, Restarts};
-use crate::update::state::{Holder, round_ms};
+use crate::lifecycle::state::{Holder, round_ms};
+use crate::observed::heard::{LiveObservations, Restarts};
 
 /// Clock skew can make a heartbeat look old. A worker therefore gets this long to send another heartbeat before it is
 /// reported as unresponsive.
@@ -164,19 +164,19 @@ impl Hearing {
     }
 
     /// The monitor's findings at `now`.
-    pub fn heard(&self, now: Moment) -> Heard {
+    pub fn heard(&self, now: Moment) -> LiveObservations {
         let silent = self.silent(now);
         if self.all_writers_stopped && !self.has_exited {
-            return Heard { store_away: silent, ..Heard::default() };
+            return LiveObservations { store_away: silent, ..LiveObservations::default() };
         }
 
-        Heard {
+        LiveObservations {
             silent,
             restarts: self.restarts,
             is_foreground: self.is_foreground,
             has_exited: self.has_exited,
             is_overdue: self.before >= CONFIRMED_AFTER,
-            ..Heard::default()
+            ..LiveObservations::default()
         }
     }
 }

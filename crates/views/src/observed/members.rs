@@ -3,16 +3,16 @@
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::aggregate::{History, Outage, Service};
 use crate::domain::availability::{Availability, ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::verdict::MemberVerdict;
+use crate::event::{PlannedMember, Role};
 use crate::recorded::current_node::down_since;
 use crate::recorded::outage::began_unwatched;
 use crate::text::{length, role_word};
-use crate::update::event::{PlannedMember, Role};
+use crate::update::{History, Outage, Service};
 
 /// A member as it is now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -2,12 +2,12 @@
 
 use jiff::Timestamp;
 
-use crate::aggregate::{Canary, History, Update};
 use crate::domain::disk::gigabytes;
 use crate::domain::writes::milliseconds;
+use crate::event::{Event, LeaderMeasured};
 use crate::recorded::events;
 use crate::text::seconds_between;
-use crate::update::event::{Event, LeaderMeasured};
+use crate::update::{Canary, History, Update};
 
 /// The seconds that are still to be measured, including the baseline. Zero after the verdict.
 pub(crate) fn seconds_left(history: &History, now: Timestamp) -> f64 {
@@ -50,6 +50,6 @@ pub(crate) fn unproven_leader(update: &Update) -> Option<&Canary> {
 
     let state = update.state();
     let has_canary_type = state.types.get(&canary.selected.node) == Some(&canary.selected.instance_type);
-    let was_stopped = !has_canary_type || state.in_hand.is_some();
+    let was_stopped = !has_canary_type || state.current.is_some();
     if was_stopped { None } else { Some(canary) }
 }

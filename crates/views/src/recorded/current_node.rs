@@ -2,16 +2,16 @@
 
 use jiff::Timestamp;
 
-use crate::aggregate::{Activity, History, Operation, Service, Update};
 use crate::domain::ids::NodeName;
+use crate::event::{Event, Operation};
+use crate::lifecycle::state::{Recorded, State, Step};
 use crate::recorded::events;
 use crate::text::operation::noun;
-use crate::update::event::Event;
-use crate::update::state::{Recorded, State, Step};
+use crate::update::{Activity, History, Service, Update};
 
 /// The current node, if the update has to finish it before it can pause.
 pub(crate) fn under_way(state: &State) -> Option<&NodeName> {
-    state.in_hand.as_ref().filter(|current| Activity::of(current).is_under_way()).map(|current| &current.node)
+    state.current.as_ref().filter(|current| Activity::of(current).is_under_way()).map(|current| &current.node)
 }
 
 /// The time at which a node was taken out of service after its last selection: its first stop request or, if it was not
@@ -35,7 +35,7 @@ pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
     let may_have_served = !operation.stops_the_instance() && *operation != Operation::Reboot;
 
     if may_have_served
-        && let Some(current) = &history.state().in_hand
+        && let Some(current) = &history.state().current
         && current.node == *node
     {
         let silent_since = history.update().current_node().and_then(|current| current.silent_since);

@@ -9,12 +9,12 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::aggregate::Update;
 use crate::domain::ids::{InstanceId, InstanceType, NodeName};
 use crate::domain::survey_details::STACK_ADVICE;
+use crate::event::ManagedNode;
+use crate::lifecycle::state::End;
 use crate::text::plain;
-use crate::update::event::ManagedNode;
-use crate::update::state::End;
+use crate::update::Update;
 
 /// What to change outside esdb-rollout so that it agrees with the instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::aggregate::History;
 use crate::domain::ids::NodeName;
-use crate::update::event::{Event, Outcome, Role};
-use crate::update::state::Recorded;
+use crate::event::{Event, Outcome, Role};
+use crate::lifecycle::state::Recorded;
+use crate::update::History;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct RecordedLeaders {

@@ -1,7 +1,7 @@
 //! Facts from an update's stream alone: what it waits for, what it has done to each node, and what that has resulted in.
 //!
 //! `Update::current_node` says what the update does to its node, whether that node serves, and whether a restart is
-//! expected. Clippy forbids the released step predicates outside `core`, because they count a scavenge as an outage.
+//! expected. Clippy forbids the predicates of `Step` outside `core`, because they count a scavenge as an outage.
 
 pub(crate) mod canary;
 pub mod current_node;
@@ -27,9 +27,9 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use crate::domain::ids::NodeName;
+use crate::event::{Event, PlannedMember};
+use crate::lifecycle::state::{Body, Recorded, State};
 use crate::text::seconds_between;
-use crate::update::event::{Event, PlannedMember};
-use crate::update::state::{Body, Recorded, State};
 
 /// The period in which a node was the current node. `to` is `None` while it still is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]

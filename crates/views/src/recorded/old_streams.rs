@@ -3,12 +3,12 @@
 //! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
 //! matching what those releases wrote, whatever the current wording is.
 
-use crate::aggregate::History;
 use crate::domain::ids::NodeName;
+use crate::event::{Event, Evidence};
+use crate::lifecycle::state::State;
 use crate::recorded::events;
-use crate::update::event::{Event, Evidence};
-use crate::update::plan::foretold;
-use crate::update::state::State;
+use crate::update::History;
+use esdb_rollout_core::plan::foretold;
 
 /// Whether the update was accepted by a worker that recorded none of the added fields.
 pub fn lacks_added_fields(history: &History) -> bool {

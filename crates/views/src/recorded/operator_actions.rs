@@ -4,10 +4,10 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::domain::ids::Revision;
+use crate::event::{Event, Gate};
 use crate::foreground::BY_APPLY;
+use crate::lifecycle::state::{Body, Recorded};
 use crate::recorded::events;
-use crate::update::event::{Event, Gate};
-use crate::update::state::{Body, Recorded};
 
 /// The number of actions in a status.
 const SHOWN: usize = 5;

@@ -4,9 +4,9 @@
 
 use crate::domain::ec2::{lacks_capacity, why_no_start};
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::event::OnFailure;
+use crate::lifecycle::state::{NodeUpdate, State, Step};
 use crate::text::names;
-use crate::update::event::OnFailure;
-use crate::update::state::{InHand, State, Step};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OtherType {
@@ -31,7 +31,7 @@ enum Afterwards {
 impl OtherType {
     /// `None` during a cancellation or a rollback, where the previous type is what the operator wants.
     pub fn of(state: &State) -> Option<Self> {
-        let current = state.in_hand.as_ref()?;
+        let current = state.current.as_ref()?;
         let is_abandoned = state.cancelled.is_some() || state.goes_back();
         if state.end.is_some() || is_abandoned || current.foreign_type.is_some() {
             return None;
@@ -89,13 +89,13 @@ impl OtherType {
 }
 
 /// The type that the node is being given or started with, once that is known.
-fn type_to_return_with<'a>(current: &'a InHand, state: &'a State) -> Option<&'a InstanceType> {
+fn type_to_return_with<'a>(current: &'a NodeUpdate, state: &'a State) -> Option<&'a InstanceType> {
     match current.step {
         step if step < Step::Modifying => None,
         Step::Modifying => current.intended_type.as_ref(),
         Step::StartFailed => current.failed_starts.last().map(|failed| &failed.instance_type),
         // EC2 may still report the previous type with a start that went as intended.
-        _ if current.failed_starts.is_empty() && !current.started_by_ticket && current.intended_type.is_some() => {
+        _ if current.failed_starts.is_empty() && !current.started_by_recovery && current.intended_type.is_some() => {
             current.intended_type.as_ref()
         }
         _ => state.types.get(&current.node),
@@ -103,7 +103,7 @@ fn type_to_return_with<'a>(current: &'a InHand, state: &'a State) -> Option<&'a 
 }
 
 /// Why the types before `returning` did not start.
-fn cause(current: &InHand, returning: &InstanceType, state: &State) -> Option<String> {
+fn cause(current: &NodeUpdate, returning: &InstanceType, state: &State) -> Option<String> {
     let failures = Vec::from_iter(current.failed_starts.iter().filter(|failed| failed.instance_type != *returning));
     let last = failures.last()?;
     if !failures.iter().all(|failed| lacks_capacity(&failed.code)) {

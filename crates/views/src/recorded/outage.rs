@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 
-use crate::aggregate::{History, Outage};
+use crate::event::Event;
 use crate::recorded::events;
-use crate::update::event::Event;
+use crate::update::{History, Outage};
 
 /// A worker's first poll of a member has timed out within this many seconds of its assignment.
 const FIRST_POLL_SECONDS: f64 = 5.0;

@@ -1,10 +1,10 @@
 //! The last park of an update whose current node is down. The fold forgets it once the worker retries.
 
-use crate::aggregate::History;
 use crate::domain::reason::GROUP_SUSPENSION_LIFTED;
+use crate::event::{Event, UpdateParked};
+use crate::lifecycle::state::{Recorded, State};
 use crate::recorded::events;
-use crate::update::event::{Event, UpdateParked};
-use crate::update::state::{Recorded, State};
+use crate::update::History;
 
 pub(crate) struct Park<'a> {
     pub event: &'a UpdateParked,

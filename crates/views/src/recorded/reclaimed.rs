@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::scavenge::reclaimed;
-use crate::update::event::{Event, Outcome};
+use crate::event::{Event, Outcome};
+use crate::update::History;
 
 pub(crate) struct Totals {
     /// The totals of the cluster and of each node, in words.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::update::event::NodeResult;
-use crate::update::state::{End, State};
+use crate::event::NodeResult;
+use crate::lifecycle::state::{End, State};
 
 /// The progress of a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -38,7 +38,7 @@ impl Rollback {
         let done: BTreeSet<&NodeName> = rolled_back.map(|outcome| &outcome.node).collect();
         let mut all = done.clone();
         all.extend(state.to_roll_back());
-        if let Some(current) = &state.in_hand {
+        if let Some(current) = &state.current {
             all.insert(&current.node);
         }
 

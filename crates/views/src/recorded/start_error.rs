@@ -1,11 +1,11 @@
 //! EC2's explanation of a failed instance start. The folded state keeps only the error code.
 
-use crate::aggregate::History;
 use crate::domain::ids::Revision;
+use crate::event::Event;
+use crate::lifecycle::state::FirstFailure;
 use crate::recorded::events;
 use crate::recorded::old_streams::ec2_message_by_text;
-use crate::update::event::Event;
-use crate::update::state::FirstFailure;
+use crate::update::History;
 
 pub(crate) struct StartError<'a> {
     code: &'a str,

@@ -4,11 +4,11 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::aggregate::Update;
 use crate::domain::ids::NodeName;
+use crate::event::{NodeResult, Outcome};
 use crate::text::operation::on_node;
 use crate::text::screen::{Screen, Text};
-use crate::update::event::{NodeResult, Outcome};
+use crate::update::Update;
 
 /// An unsuccessful last run of a node's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -27,7 +27,7 @@ impl TaskFailure {
     /// run on a node replaces its earlier failure.
     pub(crate) fn of(update: &Update) -> Option<Self> {
         let state = update.state();
-        let current = state.in_hand.as_ref().map(|current| &current.node);
+        let current = state.current.as_ref().map(|current| &current.node);
         if let Some(node) = current
             && !update.task_is_running()
             && let Some(failure) = Self::of_node(update, node)

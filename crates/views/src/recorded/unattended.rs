@@ -1,7 +1,7 @@
 //! What the unread commands of an update amount to, while no process runs it.
 
-use crate::update::event::Event;
-use crate::update::state::{State, UnansweredCommand};
+use crate::event::Event;
+use crate::lifecycle::state::{State, UnansweredCommand};
 
 /// The state once the pending pauses and resumptions are processed, if there are any. The fold applies every other
 /// command as soon as it is stored.

@@ -1,8 +1,8 @@
 //! Work that was started on a node and not completed.
 
-use crate::aggregate::Update;
 use crate::domain::ids::NodeName;
-use crate::update::event::{NodeResult, Outcome};
+use crate::event::{NodeResult, Outcome};
+use crate::update::Update;
 
 /// What was left unfinished on a node that is not the current node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,15 +2,15 @@
 
 use serde::{Serialize, Serializer};
 
-use crate::aggregate::Update;
 use crate::domain::reason;
 use crate::domain::reason::{STORE_AWAY, WINDOW_CLOSED};
+use crate::event::Gate;
+use crate::lifecycle::state::{End, State};
 use crate::recorded::current_node::under_way;
 use crate::recorded::rollback::Rollback;
 use crate::recorded::why::Why;
 use crate::text::codes::{is_observed, is_of_the_cluster};
-use crate::update::event::Gate;
-use crate::update::state::{End, State};
+use crate::update::Update;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateState {

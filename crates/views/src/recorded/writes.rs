@@ -1,9 +1,9 @@
 //! The write probe's results for a whole update.
 
-use crate::aggregate::History;
 use crate::domain::writes::ProbedWrites;
+use crate::event::{Event, WritesProbed};
 use crate::recorded::events;
-use crate::update::event::{Event, WritesProbed};
+use crate::update::History;
 
 pub(crate) fn measurements(history: &History) -> Vec<&WritesProbed> {
     let measurements = events(history.recorded()).filter_map(|(_, event)| match event {

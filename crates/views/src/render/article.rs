@@ -5,13 +5,14 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::aggregate::{CanarySpec, History, Operation, ProbeSpec, Spec};
 use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::scavenge::Scavenge;
+use crate::event::{
+    CanarySpec, NodeResult, Operation, PlannedMember, ProbeSpec, ResumedNode, Role, Run, Spec, UpdateRequested,
+};
+use crate::lifecycle::state::{End, NodeUpdate, Recorded, State, Step};
 use crate::recorded::{members, spans};
-use crate::update::event::{NodeResult, PlannedMember, ResumedNode, Role, UpdateRequested};
-use crate::update::state::{End, InHand, Recorded, State, Step};
-use crate::update::task::Run;
+use crate::update::History;
 
 /// Seconds between two iterations of the article's state machine.
 const ITERATION_SECONDS: f64 = 5.0;
@@ -143,7 +144,7 @@ pub enum StatusDetail {
 /// One node of a status document.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct NodeUpdate {
+pub struct StatusNode {
     /// The node's name.
     pub node_name: NodeName,
     /// The last step that the node has completed.
@@ -171,7 +172,7 @@ pub struct NodeUpdate {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct StatusDocument<'a> {
-    event_store_node_updates: Vec<NodeUpdate>,
+    event_store_node_updates: Vec<StatusNode>,
     cluster_update_status: Status,
     update_strategy: &'static str,
     target_instance_type: Option<InstanceType>,
@@ -274,14 +275,14 @@ fn iterations(seconds: f64) -> u64 {
     (seconds / ITERATION_SECONDS).max(0.0) as u64
 }
 
-fn nodes(state: &State, history: &[Recorded], now: jiff::Timestamp) -> Vec<NodeUpdate> {
+fn nodes(state: &State, history: &[Recorded], now: jiff::Timestamp) -> Vec<StatusNode> {
     let spans = spans(history);
     let seconds = |member: &PlannedMember| spans.get(&member.node).map_or(0.0, |span| span.seconds(now));
     members(state).map(|member| node(state, member, seconds(member))).collect()
 }
 
-fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
-    let current = state.in_hand.as_ref().filter(|current| current.node == member.node);
+fn node(state: &State, member: &PlannedMember, seconds: f64) -> StatusNode {
+    let current = state.current.as_ref().filter(|current| current.node == member.node);
     let (detail, status) = match (current, state.results.get(&member.node).map(|o| o.result)) {
         (Some(current), _) => (reached(current), Status::InProgress),
         (None, Some(NodeResult::Updated)) => (StatusDetail::Success, Status::Success),
@@ -305,7 +306,7 @@ fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
         None => member.priority,
     };
 
-    NodeUpdate {
+    StatusNode {
         node_name: member.node.clone(),
         node_update_status_detail: detail,
         node_update_status: status,
@@ -321,7 +322,7 @@ fn node(state: &State, member: &PlannedMember, seconds: f64) -> NodeUpdate {
 
 /// The furthest of the article's steps that the current node has reached. If the node has gone back to an earlier step,
 /// the later steps do not count.
-fn reached(current: &InHand) -> StatusDetail {
+fn reached(current: &NodeUpdate) -> StatusDetail {
     let milestones = [
         (Step::CaughtUp, StatusDetail::CaughtUp),
         (Step::Started, StatusDetail::InstanceStarted),
@@ -339,8 +340,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::event::{NodeFailed, RollbackRequested};
     use crate::test_history::HistoryBuilder;
-    use crate::update::event::{NodeFailed, RollbackRequested};
 
     fn of(builder: &HistoryBuilder) -> Value {
         serde_json::to_value(status_document(&builder.folded(), builder.now())).unwrap()
@@ -455,8 +456,8 @@ mod tests {
             "cluster": "prod", "targetInstanceType": "m6i.xlarge",
             "resumes": [{ "node": "esdb-2", "originalPriority": 7, "spentSeconds": 50.0 }]
         });
-        let request: crate::update::event::UpdateRequested = serde_json::from_value(resumes).unwrap();
-        builder.history[0].body = crate::update::state::Body::Event(Box::new(request.into()));
+        let request: crate::event::UpdateRequested = serde_json::from_value(resumes).unwrap();
+        builder.history[0].body = crate::lifecycle::state::Body::Event(Box::new(request.into()));
         builder.select("esdb-2", Role::Follower).advance(10);
         let node = &of(&builder)["EventStoreNodeUpdates"][0];
         assert_eq!((&node["OriginalNodePriority"], &node["UpdateIterations"]), (&json!(7), &json!(12)));

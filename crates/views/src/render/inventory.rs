@@ -11,16 +11,16 @@ use serde::Serialize;
 
 use crate::advice::cluster::Status;
 use crate::advice::notices::notice::Notice;
-use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::disk::{Disk, gigabytes};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::instance::FenceValue;
+use crate::lifecycle::observed::SurveyedMember;
 use crate::observed::members::Member;
 use crate::text::names;
 use crate::text::screen::{Screen, roughly};
-use crate::update::observed::SurveyedMember;
+use crate::update::History;
 
 const UNKNOWN: &str = "unknown";
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::advice::notices::update_notices;
-use crate::aggregate::Operation;
+use crate::event::Operation;
 use crate::observed::members::Member;
 use crate::recorded::drift::Drift;
 use crate::summary::progress::Progress;

@@ -4,14 +4,14 @@ use std::fmt;
 
 use crate::domain::ids::{InstanceType, WorkerName};
 use crate::domain::reason;
+use crate::event::operation::wanted_types;
+use crate::lifecycle::state::Verdict;
 use crate::observed::members::Member;
 use crate::render::plan::with_nearest_size;
 use crate::summary::progress::{LiveWaiver, NodeProgress, Progress};
-use crate::summary::verdict::Verdict;
 use crate::text::commands::RESTART_WORKER_REMEDY;
 use crate::text::screen::{Form, Screen, Text};
 use crate::text::{names, plain, short_seconds};
-use crate::update::operation::wanted_types;
 
 /// The delays that a healthy run records.
 const ROUTINE_DELAYS: [&str; 7] = [
@@ -68,7 +68,7 @@ impl Progress {
         let Some(waiting) = &self.waiting else { return Vec::new() };
         let reason = if waiting.code == state || waiting.quotes_a_pause() {
             waiting.text()
-        } else if waiting.remedy.is_some() || self.verdict() == Verdict::Parked {
+        } else if waiting.remedy.is_some() || self.verdict == Verdict::Parked {
             format!("{state}: {}", waiting.what()).into()
         } else if form == Form::Short {
             format!("{state}: {}", waiting.sentence()).into()

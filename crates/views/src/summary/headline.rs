@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
-use crate::aggregate::Operation;
 use crate::domain::ids::{ClusterName, InstanceType};
 use crate::domain::time::lasting;
 use crate::domain::words::count;
+use crate::event::{NodeResult, Operation};
+use crate::lifecycle::state::Verdict;
 use crate::recorded::rollback::Rollback;
 use crate::recorded::unfinished::Unfinished;
 use crate::recorded::update_state::UpdateState;
 use crate::summary::node_progress::CHANGED_EXTERNALLY;
 use crate::summary::progress::Progress;
-use crate::summary::verdict::Verdict;
 use crate::text::operation::{change_noun, preposition, short_target};
 use crate::text::{plain, short_seconds};
-use crate::update::event::NodeResult;
 
 impl Progress {
     /// The state, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
@@ -111,10 +110,10 @@ impl Progress {
     /// The verdict for display. During and after a rollback, `running` and `cancelled` become `rolling back` and
     /// `rolled back`. An update that no worker has picked up is `not started`.
     pub fn standing(&self) -> &'static str {
-        match (&self.rollback, self.verdict()) {
+        match (&self.rollback, self.verdict) {
             (Some(_), Verdict::Running) => "rolling back",
             (Some(_), Verdict::Cancelled) => "rolled back",
-            _ if self.has_started() => self.verdict,
+            _ if self.has_started() => self.verdict.name(),
             _ => "not started",
         }
     }
@@ -138,7 +137,7 @@ impl Progress {
         let to = if types.is_empty() { String::new() } else { format!(" to {}", types.join(" and ")) };
         let all_running = if self.not_running.is_empty() { ", with all nodes running" } else { "" };
 
-        match self.verdict() {
+        match self.verdict {
             Verdict::Running | Verdict::Parked => {
                 format!("{state} after {took}, rolling back{to}: {done} of {of} done")
             }

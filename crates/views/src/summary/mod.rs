@@ -1,4 +1,4 @@
-//! How far an update is. `Progress` is released and cannot grow, so `Progress` extends it.
+//! How far an update is.
 
 mod headline;
 pub mod node_condition;
@@ -6,5 +6,4 @@ mod node_progress;
 pub mod progress;
 mod queries;
 mod time_left;
-pub(crate) mod verdict;
 pub mod worker_gaps;

@@ -1,11 +1,11 @@
 //! The condition in which an update has left a node, for people. The stored `leftIn` is worded as if it were current.
 
-use crate::aggregate::History;
 use crate::domain::reason;
+use crate::event::{Event, NodeResult};
+use crate::lifecycle::state::End;
 use crate::recorded::events;
 use crate::summary::node_progress::NodeProgress;
-use crate::update::event::{Event, NodeResult};
-use crate::update::state::End;
+use crate::update::History;
 
 /// The condition in which a node was left, apart from its instance type.
 pub fn of(node: &NodeProgress, history: &History) -> Option<String> {

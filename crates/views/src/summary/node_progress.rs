@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::ids::{Address, InstanceId, InstanceType, NodeName};
+use crate::event::{NodeResult, Operation, PhaseSeconds, PlannedMember, Role};
+use crate::lifecycle::state::{NodeUpdate, State, Step};
 use crate::recorded::Span;
 use crate::recorded::unfinished::Unfinished;
 use crate::text::seconds_between;
-use crate::update::event::{NodeResult, PhaseSeconds, PlannedMember, Role};
-use crate::update::state::{InHand, State, Step};
+use crate::update::{Activity, CurrentNode, History, Service};
 
 /// The progress of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -90,7 +90,7 @@ const RESERVED_PHASES: [&str; 18] = [
 ];
 
 /// The phase of the current node.
-fn current_phase(current: &InHand, state: &State, history: &History) -> String {
+fn current_phase(current: &NodeUpdate, state: &State, history: &History) -> String {
     let operation = &history.update().spec().operation;
     let Some(CurrentNode { activity, service, .. }) = CurrentNode::of(state, history.update()) else {
         return String::new();
@@ -117,7 +117,7 @@ pub(super) fn node(
     now: jiff::Timestamp,
 ) -> NodeProgress {
     let name = &member.node;
-    let current = state.in_hand.as_ref().filter(|current| current.node == *name);
+    let current = state.current.as_ref().filter(|current| current.node == *name);
     // A node that is selected again for a rollback is no longer done, whatever its earlier result.
     let outcome = if current.is_some() { None } else { state.results.get(name) };
     let result = outcome.map_or(NodeResult::Pending, |outcome| outcome.result);
@@ -158,7 +158,7 @@ pub(super) fn node(
 }
 
 /// Seconds per phase of the current node: the finished phases, and the current phase up to `now`.
-fn phases_so_far(current: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
+fn phases_so_far(current: &NodeUpdate, now: jiff::Timestamp) -> PhaseSeconds {
     let mut phases = PhaseSeconds::default();
     let Some(selected) = current.marks.get(&Step::Selected).copied() else { return phases };
     phases.total = seconds_between(selected, current.marks.get(&Step::CaughtUp).copied().unwrap_or(now));

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 pub use super::node_progress::{CHANGED_EXTERNALLY, NodeProgress};
-use crate::aggregate::{History, Operation, Spec, Warning};
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::without_code;
 use crate::domain::writes::ProbedWrites;
+use crate::event::{Event, NodeResult, Operation, Reason, Spec};
+use crate::lifecycle::state::Verdict;
+use crate::lifecycle::state::{End, State};
 use crate::observed::absence;
-use crate::observed::heard::Heard;
+use crate::observed::heard::LiveObservations;
 use crate::recorded::current_node::under_way;
 use crate::recorded::drift::Drift;
 use crate::recorded::old_streams::{estimate_by_text, lacks_added_fields};
@@ -26,13 +28,10 @@ use crate::recorded::{events, members, reclaimed, spans};
 use crate::summary::node_condition;
 use crate::summary::node_progress::node;
 use crate::summary::time_left::seconds_left;
-use crate::summary::verdict::Verdict;
 use crate::text::operation::possibly_changed;
 use crate::text::seconds_between;
 use crate::text::server_versions::ServerVersions;
-use crate::update::event::{Event, NodeResult, Reason};
-use crate::update::lifecycle::verdict_word;
-use crate::update::state::{End, State};
+use crate::update::{History, Warning};
 
 /// A waiver of a preflight check that is currently in effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -91,7 +90,7 @@ fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
 #[serde(rename_all = "camelCase")]
 pub struct Progress {
     /// `completed`, `failed`, `cancelled`, `rejected`, `parked` or `running`.
-    pub verdict: &'static str,
+    pub verdict: Verdict,
     /// The update's id.
     pub update: UpdateId,
     /// The cluster, or `None` if the request is unreadable.
@@ -119,7 +118,8 @@ pub struct Progress {
     /// Whether the update was cancelled and has not ended yet.
     pub cancelling: bool,
     /// The current node.
-    pub in_hand: Option<NodeName>,
+    #[serde(rename = "inHand")]
+    pub current: Option<NodeName>,
     /// The selected nodes in selection order, followed by the remaining nodes in planned order.
     pub nodes: Vec<NodeProgress>,
     /// The number of leader elections that the update has caused.
@@ -234,7 +234,7 @@ impl Progress {
         let measurements = measurements(history);
 
         Self {
-            verdict: verdict_word(state),
+            verdict: state.verdict(),
             state: UpdateState::of(state, waiting.as_ref(), rollback.is_some()),
             update: id,
             cluster: request.map(|r| r.cluster.clone()),
@@ -248,9 +248,9 @@ impl Progress {
             worker_silent_seconds: None,
             paused: state.paused.is_some(),
             cancelling: state.cancelled.is_some() && state.end.is_none(),
-            in_hand: state.in_hand.as_ref().map(|h| h.node.clone()),
+            current: state.current.as_ref().map(|h| h.node.clone()),
             elections: state.elections,
-            not_running: absence::not_running(&absence::of_update(state, history, &Heard::default(), now)),
+            not_running: absence::not_running(&absence::of_update(state, history, &LiveObservations::default(), now)),
             waivers: waivers(state, now),
             waiting,
             code: failure.map(|(code, _)| code.clone()),
@@ -306,11 +306,11 @@ impl Progress {
     }
 
     pub(crate) fn is_unfinished(&self) -> bool {
-        matches!(self.verdict(), Verdict::Running | Verdict::Parked)
+        matches!(self.verdict, Verdict::Running | Verdict::Parked)
     }
 
     pub(super) fn has_started(&self) -> bool {
-        self.verdict() != Verdict::Running || self.worker.is_some()
+        self.verdict != Verdict::Running || self.worker.is_some()
     }
 
     /// Counts the updated nodes by instance type, for types other than the planned one.
@@ -325,7 +325,7 @@ impl Progress {
     /// Whether to warn about nodes that are not running. The current node is expected to be down during normal
     /// progress.
     pub(crate) fn warns_of_down_nodes(&self) -> bool {
-        !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict() == Verdict::Parked || self.stuck)
+        !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict == Verdict::Parked || self.stuck)
     }
 }
 
@@ -367,14 +367,14 @@ fn failure_remedy(code: &str, remedy: &str, state: &State, history: &History) ->
 mod tests {
     use super::*;
     use crate::domain::reason::NODE_NOT_REACHED;
+    use crate::event::*;
+    use crate::lifecycle::state::{FirstFailure, fold};
     use crate::test_history::{self, HistoryBuilder, phases};
-    use crate::update::event::*;
-    use crate::update::state::{FirstFailure, fold};
 
     #[test]
     fn a_completed_update() {
         let progress = HistoryBuilder::completed().progress();
-        assert_eq!(progress.verdict, "completed");
+        assert_eq!(progress.verdict.name(), "completed");
         assert_eq!((progress.seconds, progress.elections), (190.0, 1));
         assert_eq!(
             progress.to_string(),
@@ -422,7 +422,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).rejoin("esdb-2").advance(4);
         let progress = builder.progress();
-        assert_eq!(progress.in_hand, Some("esdb-2".into()));
+        assert_eq!(progress.current, Some("esdb-2".into()));
         assert!(progress.not_running.is_empty(), "its process answers");
         let mut stopped = HistoryBuilder::planned();
         stopped.select("esdb-2", Role::Follower).stop("esdb-2");
@@ -497,7 +497,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
             workloads: None,
         });
         let progress = builder.progress();
-        assert_eq!((progress.verdict, progress.nodes[0].seconds.total), ("failed", 30.0));
+        assert_eq!((progress.verdict.name(), progress.nodes[0].seconds.total), ("failed", 30.0));
         let shown = progress.to_string();
         for line in ["failed: running as m6i.large", "failed: nodeTimeout: look at the node", "NOT RUNNING: esdb-2"] {
             assert!(shown.contains(line), "{line} in {shown}");
@@ -563,7 +563,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
             unresponsive: Vec::new(),
         };
         builder.push(parked(NODE_NOT_REACHED));
-        assert_eq!((builder.progress().verdict, builder.progress().warns_of_down_nodes()), ("parked", false));
+        assert_eq!((builder.progress().verdict.name(), builder.progress().warns_of_down_nodes()), ("parked", false));
         builder.push(parked("nodeSilent"));
         assert!(builder.progress().warns_of_down_nodes());
     }
@@ -616,7 +616,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         };
         builder.push(UpdateRejected { reasons: vec![reason] });
         let progress = builder.progress();
-        assert_eq!(progress.verdict, "rejected");
+        assert_eq!(progress.verdict.name(), "rejected");
         assert!(progress.to_string().contains("rejected: typeNotAllowed: m6i.xlarge; expected r6i.*; ask"));
     }
 

@@ -1,14 +1,13 @@
 //! Questions about an update's [`Progress`], and its nodes as people read them.
 
-use crate::aggregate::Operation;
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::event::{NodeResult, Operation};
+use crate::lifecycle::state::State;
 use crate::recorded::other_type::OtherType;
 use crate::recorded::update_state::UpdateState;
 use crate::summary::node_progress::NodeProgress;
 use crate::summary::progress::Progress;
 use crate::summary::time_left::nodes_left;
-use crate::update::event::NodeResult;
-use crate::update::state::State;
 
 impl Progress {
     /// The operation, or `None` if the request is unreadable.
@@ -110,12 +109,12 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::Spec;
     use crate::domain::reason::Code;
     use crate::domain::writes::ProbedWrites;
+    use crate::event::Spec;
+    use crate::event::*;
+    use crate::lifecycle::state::{Body, fold};
     use crate::test_history::{self, HistoryBuilder, phases};
-    use crate::update::event::*;
-    use crate::update::state::{Body, fold};
 
     #[test]
     fn time_left_is_estimated_from_finished_nodes_unless_the_update_is_blocked() {
@@ -224,7 +223,7 @@ mod tests {
         let expected_line =
             "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, with all nodes running\n";
         assert!(ended.to_string().contains(expected_line), "{ended}");
-        assert_eq!((ended.standing(), ended.verdict), ("rolled back", "cancelled"));
+        assert_eq!((ended.standing(), ended.verdict.name()), ("rolled back", "cancelled"));
     }
 
     #[test]

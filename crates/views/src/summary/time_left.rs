@@ -1,12 +1,11 @@
 //! Estimates how long an update still takes.
 
-use crate::aggregate::Operation;
 use crate::domain::reason::{NO_WORKER, WORKER_KEEPS_ENDING};
+use crate::event::{NodeResult, Operation};
+use crate::lifecycle::state::State;
+use crate::lifecycle::state::Verdict;
 use crate::summary::node_progress::NodeProgress;
 use crate::summary::progress::Progress;
-use crate::summary::verdict::Verdict;
-use crate::update::event::NodeResult;
-use crate::update::state::State;
 
 /// The minimum estimate of the current node's time left, as a fraction of the average time per node. It applies when
 /// the node takes longer than the average.
@@ -20,7 +19,7 @@ pub(super) fn nodes_left<'a>(progress: &'a Progress, state: &State) -> Vec<&'a N
         Some(_) => state.request.as_ref().and_then(|request| request.resumed(&node.name)).is_none_or(|run| !run.done),
     };
     let is_left = |node: &&NodeProgress| {
-        let is_current = progress.in_hand.as_ref() == Some(&node.name);
+        let is_current = progress.current.as_ref() == Some(&node.name);
         is_current || (!state.is_finished(&node.name) && needs_a_change(node))
     };
     progress.nodes.iter().filter(is_left).collect()
@@ -36,7 +35,7 @@ pub(super) fn seconds_left(progress: &Progress, state: &State, estimate: Option<
         || state.awaited.is_some();
     let reason = progress.waiting.as_ref().map(|why| why.code.as_str());
     let lacks_a_worker = matches!(reason, Some(NO_WORKER | WORKER_KEEPS_ENDING));
-    if progress.verdict() != Verdict::Running || is_blocked || lacks_a_worker || state.goes_back() {
+    if progress.verdict != Verdict::Running || is_blocked || lacks_a_worker || state.goes_back() {
         return None;
     }
 
@@ -47,7 +46,7 @@ pub(super) fn seconds_left(progress: &Progress, state: &State, estimate: Option<
 
     let dwell = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
     let seconds_for = |node: &NodeProgress| {
-        if progress.in_hand.as_ref() == Some(&node.name) {
+        if progress.current.as_ref() == Some(&node.name) {
             (per_node - node.seconds.total).max(per_node * MIN_REMAINING_SHARE)
         } else {
             per_node + dwell

@@ -4,12 +4,12 @@
 
 use jiff::Timestamp;
 
-use crate::aggregate::{History, Operation, means_down};
 use crate::domain::ids::NodeName;
+use crate::event::{AssignedBecause, Event, Kind, Operation};
+use crate::lifecycle::state::Body;
 use crate::summary::progress::Progress;
 use crate::text::{names, seconds_between, short_seconds};
-use crate::update::event::{AssignedBecause, Event, Kind};
-use crate::update::state::Body;
+use crate::update::{History, means_down};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct WorkerGap {

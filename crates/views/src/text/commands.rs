@@ -3,7 +3,7 @@
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{InstanceType, UpdateId};
 use crate::foreground::is_paused_by_an_operator;
-use crate::update::state::{AwaitedApproval, State};
+use crate::lifecycle::state::{AwaitedApproval, State};
 
 pub(crate) const CHECK_THE_DATA: &str =
     "first check that the node's volume is mounted, and compare its database size with the others'; to approve";

@@ -1,7 +1,7 @@
 //! Wording for gates: their names, and the effect of overriding each one.
 
 use crate::domain::ids::NodeName;
-use crate::update::event::GateName;
+use crate::event::GateName;
 
 /// The gate's name as it appears in messages.
 pub fn gate_name(gate: GateName) -> &'static str {

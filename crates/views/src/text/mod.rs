@@ -11,7 +11,7 @@ pub(crate) mod server_versions;
 
 use crate::domain::ids::NodeName;
 use crate::domain::words::shell_word;
-use crate::update::event::Role;
+use crate::event::Role;
 
 /// Joins node names with commas.
 pub(crate) fn names(nodes: &[NodeName]) -> String {
@@ -69,7 +69,7 @@ pub(crate) fn length(since: jiff::Timestamp, or_earlier: bool, until: jiff::Time
 
 /// Seconds from `a` to `b`. The result is clamped at zero because the clocks of different writers can disagree.
 pub(crate) fn seconds_between(a: jiff::Timestamp, b: jiff::Timestamp) -> f64 {
-    crate::update::state::round_ms(b.duration_since(a).as_secs_f64().max(0.0))
+    crate::lifecycle::state::round_ms(b.duration_since(a).as_secs_f64().max(0.0))
 }
 
 pub(crate) fn role_word(role: Role) -> &'static str {

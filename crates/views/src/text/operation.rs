@@ -1,12 +1,14 @@
 //! Wording for operations and their options.
 
-use crate::aggregate::{Operation, Spec, Update};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::reason::MISSING_MEMBER;
 use crate::domain::scavenge::Scavenge;
+use crate::event::operation::wanted_types;
+use crate::event::{
+    CheckOutcome, Operation, Outcome, PlannedCheck, ScavengeStep, Spec, UpdatePlanned, UpdateRequested,
+};
 use crate::text::{names, quoted, short_seconds};
-use crate::update::event::{CheckOutcome, Outcome, PlannedCheck, ScavengeStep, UpdatePlanned, UpdateRequested};
-use crate::update::operation::wanted_types;
+use crate::update::Update;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
 pub fn noun(operation: &Operation) -> String {
@@ -126,7 +128,7 @@ pub fn cannot_roll_back(update: &Update) -> String {
 
 /// The nodes whose task is still running, failed, was stopped, or has an unknown outcome.
 pub(crate) fn possibly_changed(update: &Update) -> Vec<NodeName> {
-    let running = match &update.state().in_hand {
+    let running = match &update.state().current {
         Some(current) if update.task_is_running() => Some(&current.node),
         _ => None,
     };

@@ -3,8 +3,8 @@
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
+use crate::lifecycle::state::State;
 use crate::text::commands::start_command;
-use crate::update::state::State;
 
 /// A node that is down, with what is known about its instance.
 pub(crate) struct DownNode<'a> {

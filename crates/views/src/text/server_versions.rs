@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::domain::ids::NodeName;
+use crate::event::UpdatePlanned;
 use crate::text::{names, plain};
-use crate::update::event::UpdatePlanned;
 
 /// The server version of each member, or `None` for a member that reports none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

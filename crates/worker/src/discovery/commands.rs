@@ -7,20 +7,21 @@ use std::time::Duration;
 use super::ADMISSION_POLL_INTERVAL;
 use super::admissions::release;
 use super::store_failure::{GracePeriod, StoreFailure};
-use crate::aggregate::{ResolvedSpec, Update};
 use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::access::not_reserved;
 use crate::codec::{encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::reason::Code;
+use crate::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
+use crate::lifecycle::state::State;
+use crate::lifecycle::steps::{answer_command, cancelled_before_plan};
+use crate::plan::ResolvedSpec;
 use crate::ports::Expected;
 use crate::reservations::lacks_reservation;
 use crate::store::{fold_aggregate, recent_admissions};
 use crate::supersede::{AdmissionDecision, decide_admission};
 use crate::survey::first_gossip;
-use crate::update::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
-use crate::update::lifecycle::{answer_command, cancelled_before_plan};
-use crate::update::state::State;
+use crate::update::Update;
 use crate::{ClusterHandle, Commands, Worker, resolve_spec};
 
 /// How long a failing command may block the commands after it. All commands fail during a leader election. This limit

@@ -20,8 +20,8 @@ use self::checkpoint::Checkpoint;
 use self::commands::PendingCommand;
 use super::{Commands, HeartbeatStatus, WakeUp, Worker, WorkerError};
 use crate::domain::ids::{ADMISSION_PREFIX, Revision, UPDATE_PREFIX, UpdateId};
+use crate::event::{Event, Kind};
 use crate::ports::{Feed, Position, StartFrom, StoredEvent};
-use crate::update::event::{Event, Kind};
 
 pub(super) use self::admissions::{admission_poll_interval, poll_admissions, release};
 pub(super) use self::checkpoint::start_position;

@@ -1,12 +1,12 @@
 //! Audits a call or side effect just before it runs, and makes the node lifecycle's calls to EC2 and the nodes.
 
 use super::{Driver, NextIteration};
-use crate::aggregate::Decision;
 use crate::backoff::AUDIT_RETRY_DELAY;
 use crate::domain::time::Moment;
+use crate::lifecycle::action::{Action, Call, CallOutcome, Warrant};
+use crate::lifecycle::audit::Violation;
 use crate::perform::perform;
-use crate::update::action::{Action, Call, CallOutcome, Warrant};
-use crate::update::audit::Violation;
+use crate::update::Decision;
 
 impl Driver {
     /// Audits a decision and, if it passes, makes its call or executes its side effect.
@@ -41,7 +41,7 @@ impl Driver {
                     self.store_health.served_at = now;
                 }
             }
-            Warrant::ReturnTicket(start) => self.signals.recovery_start.of(start).called = Some(now),
+            Warrant::RecoveryStart(start) => self.signals.recovery_start.of(start).called = Some(now),
         }
 
         self.observations.before_call(&action.call);

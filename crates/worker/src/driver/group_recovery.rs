@@ -11,12 +11,12 @@ use tokio::time::{sleep, timeout};
 
 use super::Driver;
 use crate::Worker;
-use crate::aggregate::{RecoverySuspension, SuspensionPermit};
 use crate::auto_scaling::describe;
+use crate::lifecycle::limits::ACT_WINDOW;
 use crate::perform::ec2;
 use crate::ports::Fleet;
 use crate::sleep_watch::ClockReading;
-use crate::update::limits::ACT_WINDOW;
+use crate::update::{RecoverySuspension, SuspensionPermit};
 
 /// The shortest interval between two checks of a group.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

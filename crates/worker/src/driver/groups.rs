@@ -8,11 +8,11 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Driver;
-use crate::aggregate::GroupPoll;
 use crate::auto_scaling::{describe, health_problems};
 use crate::domain::auto_scaling::{Group, HealthProblem};
 use crate::domain::time::Moment;
 use crate::ports::Fleet;
+use crate::update::GroupPoll;
 
 /// The timeout of a read between an intent and its call. It leaves time for the call within the act window.
 const READ_BACK_TIMEOUT: Duration = Duration::from_secs(3);

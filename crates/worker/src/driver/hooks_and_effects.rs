@@ -6,14 +6,14 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 use super::Driver;
-use crate::aggregate::{CommandJob, CommandReport, EffectReport, Execution, Operation, SideEffect, WorkerSetup};
 use crate::commands::{AroundNode, Job, RunResult};
 use crate::domain::capacity::Reservation;
 use crate::domain::time::Moment;
+use crate::event::{Hook, Operation};
+use crate::lifecycle::action::CallOutcome;
 use crate::perform::{self, ec2, node_call};
 use crate::resolve::resolve_spec;
-use crate::update::action::CallOutcome;
-use crate::update::event::Hook;
+use crate::update::{CommandJob, CommandReport, EffectReport, Execution, SideEffect, WorkerSetup};
 
 /// The timeout of a hook that is not a configured command, such as a URL.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,12 +31,13 @@ impl RunningCommand {
     pub async fn report(self) -> Result<(Moment, CommandReport), String> {
         let (at, result) = self.0.await.map_err(|panic| panic.to_string())?;
 
-        let mut report = CommandReport::default();
-        report.failure = result.failed;
-        report.output = result.said;
-        report.exit_code = result.exit_code;
-        report.no_restart_pending = result.no_restart_pending;
-        report.had_no_effect = result.had_no_effect;
+        let report = CommandReport {
+            failure: result.failed,
+            output: result.said,
+            exit_code: result.exit_code,
+            no_restart_pending: result.no_restart_pending,
+            had_no_effect: result.had_no_effect,
+        };
         Ok((at, report))
     }
 }
@@ -45,8 +46,10 @@ impl Driver {
     /// Resolves the update's command, hooks and reservation limit from this worker's configuration.
     pub(super) fn setup(&self) -> WorkerSetup {
         let commands = &self.shared.commands;
-        let mut setup = WorkerSetup::default();
-        setup.spec = resolve_spec(self.aggregate.spec(), &self.cluster, &**commands);
+        let mut setup = WorkerSetup {
+            spec: resolve_spec(self.aggregate.spec(), &self.cluster, &**commands),
+            ..WorkerSetup::default()
+        };
         if let Operation::Run(run) = &self.aggregate.spec().operation {
             setup.command = Some(commands.terms(&self.cluster, run).map(|terms| terms.recorded()));
         }

@@ -8,10 +8,10 @@ use uuid::Uuid;
 
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
-use crate::update::action::CallOutcome;
-use crate::update::limits::backdated;
-use crate::update::observed::IntentInHand;
-use crate::update::state::{Recorded, State};
+use crate::lifecycle::action::CallOutcome;
+use crate::lifecycle::limits::backdated;
+use crate::lifecycle::observed::CurrentIntent;
+use crate::lifecycle::state::{Recorded, State};
 
 /// How long an unacknowledged event is tracked. An event that is not stored by then never will be, because the event
 /// store has changed leader in the meantime. The limit bounds memory, as an outage can last for days.
@@ -21,14 +21,14 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(60 * 60);
 #[derive(Debug, Default)]
 pub(super) struct Intent {
     /// The open intent, if this process wrote it.
-    own: Option<IntentInHand>,
+    own: Option<CurrentIntent>,
     /// The first send time of each unacknowledged event, by id. A retry has the same id and keeps the first time.
     sent: BTreeMap<Uuid, Moment>,
 }
 
 impl Intent {
     /// The open intent, if this process wrote it.
-    pub fn own(&self) -> Option<&IntentInHand> {
+    pub fn own(&self) -> Option<&CurrentIntent> {
         self.own.as_ref()
     }
 
@@ -44,7 +44,7 @@ impl Intent {
     /// Notes a folded event, and forgets an intent that is no longer open. If this process sent the event, returns its
     /// first send time.
     pub fn folded(&mut self, recorded: &Recorded, state: &State) -> Option<Moment> {
-        let open_intent = state.in_hand.as_ref().and_then(|current| current.intent.as_ref());
+        let open_intent = state.current.as_ref().and_then(|current| current.intent.as_ref());
         let open_revision = open_intent.map(|intent| intent.revision);
         if self.own.as_ref().is_some_and(|intent| Some(intent.revision) != open_revision) {
             self.own = None;
@@ -52,7 +52,8 @@ impl Intent {
 
         let first_sent = self.sent.remove(&recorded.id)?;
         if open_revision == Some(recorded.revision) {
-            self.own = Some(IntentInHand { revision: recorded.revision, first_sent, acknowledged: None, called: None });
+            self.own =
+                Some(CurrentIntent { revision: recorded.revision, first_sent, acknowledged: None, called: None });
         }
         Some(first_sent)
     }

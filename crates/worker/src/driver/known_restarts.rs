@@ -8,10 +8,10 @@ use super::{Driver, Observations};
 use crate::codec::decode_admission;
 use crate::concurrent::read_each;
 use crate::domain::ids::{ClusterName, ProcessId, UpdateId};
+use crate::event::AdmissionEvent;
+use crate::lifecycle::limits::RESTART_REST;
 use crate::ports::{EventLog, ReadError, StoredEvent};
 use crate::store::{UNTIMED, read_history, read_recent_admissions};
-use crate::update::event::AdmissionEvent;
-use crate::update::limits::RESTART_REST;
 
 /// This many of the latest updates are always read, in case the event store's clock has jumped.
 const ALWAYS_READ: usize = 4;

@@ -7,9 +7,9 @@ use tracing::Level;
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::domain::time::Moment;
-use crate::update::event::{Event, GroupResumed, GroupSuspended, GroupSuspensionRestored, HookEnded, Outcome};
-use crate::update::lifecycle::Waiting;
-use crate::update::state::State;
+use crate::event::{Event, GroupResumed, GroupSuspended, GroupSuspensionRestored, HookEnded, Outcome};
+use crate::lifecycle::state::State;
+use crate::lifecycle::steps::Waiting;
 use crate::views::timeline::essence;
 
 /// An ordinary wait is logged only after this long, because most waits end within seconds.

@@ -27,16 +27,16 @@ use tokio::sync::{mpsc, watch};
 pub(super) use self::observations::Observations;
 use super::observer::PollResult;
 use super::{ClusterHandle, Shared, Stop, Worker, WorkerError, neighbours, stop_changed};
-use crate::aggregate::{Decision, Inputs, Signals, Update};
 use crate::data_losses::load_data_losses;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
+use crate::lifecycle::observed::Observed;
+use crate::lifecycle::steps::{Verdict, Waiting};
 use crate::ownership::Ownership;
 use crate::scope::Scope;
 use crate::sleep_watch::{ClockJump, SleepWatch};
 use crate::survey::{SurveyRequest, environment};
-use crate::update::lifecycle::{Verdict, Waiting};
-use crate::update::observed::Observed;
+use crate::update::{Decision, Inputs, Signals, Update};
 
 /// The interval at which the update's stream is polled. The subscription reports new events sooner, but can fail.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -217,7 +217,7 @@ impl Driver {
             self.signals.outages.observe(&self.aggregate, watch, instances, at);
             self.signals.peer_calls.observe_gossip(&self.aggregate, watch, at);
         }
-        if let Some(current) = &self.aggregate.state().in_hand
+        if let Some(current) = &self.aggregate.state().current
             && let Some(seen) = instances.get(&current.instance)
         {
             self.signals.recovery_start.note_return(self.aggregate.state(), seen);
@@ -368,16 +368,16 @@ impl Driver {
             instances: &self.observations.instances,
             fleet_trouble: self.observations.fleet_trouble.as_ref(),
             intent: self.intent.own(),
-            ticket_called: recovery_start.and_then(|start| start.called),
-            ticket_type: self.superseding_type(),
+            recovery_start_called: recovery_start.and_then(|start| start.called),
+            recovery_start_type: self.superseding_type(),
             store: &self.store_health.seen,
             appends_fail_since: self.writes_fail_since().map(|since| since.max(self.store_health.served_at)),
             survey: self.observations.survey(),
             policy: &self.handle.policy,
             own_instance: self.observations.own_instance.as_ref(),
             took_over_at: self.lease.took_over_at(),
-            ticket_spent: recovery_start.is_some_and(|start| start.spent),
-            ticket_in_vain: false,
+            recovery_start_spent: recovery_start.is_some_and(|start| start.spent),
+            recovery_start_in_vain: false,
             wall: self.worker.clock.wall(),
         }
     }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use crate::aggregate::{PeerCallsPoll, ResolvedSpec, Update};
 use crate::auto_scaling::survey_groups;
 use crate::concurrent::read_each;
 use crate::domain::auto_scaling::{GroupInspection, GroupSurvey};
@@ -16,18 +15,19 @@ use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::time::Moment;
 use crate::domain::watch::{Answer, ClusterWatch};
+use crate::event::{PlannedMember, UpdatePlanned, UpdateRequested};
 use crate::inspect::has_license;
+use crate::lifecycle::action::Call;
+use crate::lifecycle::limits::{SURVEY_TIMEOUT, UNSEEN_AFTER};
+use crate::lifecycle::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
+use crate::lifecycle::state::Step;
 use crate::observer::{Cadence, Observer, PollResult};
 use crate::own_instance::is_own_instance;
+use crate::plan::ResolvedSpec;
 use crate::ports::{CallClass, Clock, Fleet};
 use crate::survey::{SurveyOutcome, SurveyRequest, survey_for, survey_planned};
 use crate::survey_details::survey_details;
-use crate::update::action::Call;
-use crate::update::event::{PlannedMember, UpdatePlanned, UpdateRequested};
-use crate::update::limits::SURVEY_TIMEOUT;
-use crate::update::limits::UNSEEN_AFTER;
-use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
-use crate::update::state::Step;
+use crate::update::{PeerCallsPoll, Update};
 use crate::{ClusterHandle, Neighbours};
 
 /// The interval between surveys, which matches how often a node's gossip changes. Missing data either appears on its
@@ -185,7 +185,7 @@ impl Observations {
         let is_restart_expected =
             update.current_node().is_some_and(|current| current.node == node && current.is_restart_expected);
         let is_new_process =
-            update.state().in_hand.as_ref().is_some_and(|current| current.process_before != Some(process));
+            update.state().current.as_ref().is_some_and(|current| current.process_before != Some(process));
         if is_restart_expected && is_new_process {
             return true;
         }
@@ -335,7 +335,7 @@ impl Observations {
         let under_way = update.current_node().filter(|current| current.activity.is_under_way());
         observer.set_current_instance(under_way.map(|current| current.instance));
 
-        let cadence = match state.in_hand.as_ref().map(|current| current.step) {
+        let cadence = match state.current.as_ref().map(|current| current.step) {
             // The update is waiting for an operator.
             None if state.stands_still() || state.parked.is_some() => Cadence::IDLE,
             // A recorded delay or a canary can last for hours, so poll EC2 less often.

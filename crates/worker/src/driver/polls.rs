@@ -7,14 +7,14 @@ use tokio::time::timeout;
 
 use super::Driver;
 use super::hooks_and_effects::RunningCommand;
-use crate::aggregate::{ActiveFreeze, CommandJob, CommandReport, Polls, Query, ScavengePoll};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::time::Moment;
 use crate::freeze::read_freeze;
 use crate::inspect::has_license;
+use crate::lifecycle::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
+use crate::lifecycle::steps::left_to_do;
 use crate::perform::query_node;
-use crate::update::lifecycle::left_to_do;
-use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
+use crate::update::{ActiveFreeze, CommandJob, CommandReport, Polls, Query, ScavengePoll};
 
 const HEALTH_HOOK_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -141,8 +141,7 @@ impl Driver {
         let Some((node, running)) = self.health.running.take_if(|(_, running)| running.has_exited()) else { return };
 
         let (at, report) = running.report().await.unwrap_or_else(|panic| {
-            let mut report = CommandReport::default();
-            report.failure = Some(panic);
+            let report = CommandReport { failure: Some(panic), ..CommandReport::default() };
             (self.now(), report)
         });
         self.signals.health.observe(at, node, &report);

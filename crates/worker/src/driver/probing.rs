@@ -7,15 +7,15 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::Driver;
-use crate::aggregate::{ProbeRate, ProbeStatus, ProbeWatch};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
+use crate::event::{Event, ProbeInterval, WritesProbed};
+use crate::lifecycle::state::{Body, Recorded};
 use crate::ports::EventLog;
 use crate::probe::{Probe, name_of_worker};
 use crate::probe_consent::probe_needs_consent;
 use crate::probe_reports::ReportListener;
-use crate::update::event::{Event, ProbeInterval, WritesProbed};
-use crate::update::state::{Body, Recorded};
+use crate::update::{ProbeRate, ProbeStatus, ProbeWatch};
 
 #[derive(Default)]
 pub(super) struct Probes {

@@ -7,9 +7,9 @@ use crate::discovery::GracePeriod;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::last_error::LastError;
+use crate::lifecycle::state::Recorded;
 use crate::ports::ReadError;
 use crate::store::{Page, read_page};
-use crate::update::state::Recorded;
 
 /// The driver's progress in reading the stream.
 #[derive(Debug, Default)]

@@ -7,10 +7,10 @@ use crate::backoff::{APPEND_RETRY_DELAY, REFUSED_RETRY_DELAY};
 use crate::codec::encode_facts;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
+use crate::event::Event;
+use crate::lifecycle::limits::ACT_WINDOW;
+use crate::lifecycle::state::Recorded;
 use crate::ports::{AppendError, Expected};
-use crate::update::event::Event;
-use crate::update::limits::ACT_WINDOW;
-use crate::update::state::Recorded;
 
 impl Driver {
     /// Appends one event.

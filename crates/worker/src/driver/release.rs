@@ -22,7 +22,7 @@ impl Driver {
             }
         }
 
-        tracing::info!(verdict = crate::update::lifecycle::verdict_word(self.aggregate.state()), "update finished");
+        tracing::info!(verdict = self.aggregate.state().verdict().name(), "update finished");
         NextIteration::Exit
     }
 
@@ -36,7 +36,7 @@ impl Driver {
         self.shared.queue.lock().await.put_aside(self.update, true);
 
         let node =
-            self.aggregate.state().in_hand.as_ref().map(|current| format!("{} was {}", current.node, current.step));
+            self.aggregate.state().current.as_ref().map(|current| format!("{} was {}", current.node, current.step));
         let remedy = format!(
             "check that every instance of the cluster is running, then append UpdateReleased with {{\"update\":\"{}\"}} to {}",
             self.update,

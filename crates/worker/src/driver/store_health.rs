@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use crate::domain::time::Moment;
 use crate::last_error::LastError;
+use crate::lifecycle::limits::RECOVERY_START_AFTER_APPENDS_FAIL;
+use crate::lifecycle::observed::StoreSeen;
 use crate::ports::EventLog;
-use crate::update::limits::TICKET_AFTER_APPENDS_FAIL;
-use crate::update::observed::StoreSeen;
 
 /// Refusals that are further apart do not form a series. A refused call is repeated within seconds while it is needed.
 const REFUSALS_APART_MAX: Duration = Duration::from_secs(20);
@@ -82,6 +82,6 @@ impl StoreHealth {
     pub fn lasting_refusal(&self, now: Moment) -> Option<&str> {
         let since = self.refused_since(now)?;
         let refusals = self.refusals.as_ref()?;
-        (refusals.last.since(since) > TICKET_AFTER_APPENDS_FAIL).then_some(&refusals.cause)
+        (refusals.last.since(since) > RECOVERY_START_AFTER_APPENDS_FAIL).then_some(&refusals.cause)
     }
 }

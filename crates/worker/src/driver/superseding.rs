@@ -1,11 +1,11 @@
 //! Reads what a superseded update and its successor need from each other.
 
 use super::Driver;
-use crate::aggregate::History;
 use crate::domain::ids::{InstanceType, UpdateId};
+use crate::event::AdoptedGroup;
 use crate::ports::ReadError;
 use crate::store::{fold_aggregate, read_page, recent_admissions};
-use crate::update::event::AdoptedGroup;
+use crate::update::History;
 
 /// The superseding request, once it has been read.
 pub(super) struct SupersedingRequest {

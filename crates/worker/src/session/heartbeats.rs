@@ -15,9 +15,9 @@ use crate::domain::time::Moment;
 use crate::foreground::{HolderHeartbeat, LISTEN_FOR, Signals};
 use crate::heartbeat::heartbeat_of;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
+use crate::lifecycle::state::Holder;
 use crate::locks::lacks_lock;
 use crate::ports::{Clock, EventLog, Feed, StartFrom, StoredEvent};
-use crate::update::state::Holder;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -6,13 +6,13 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::POLL_INTERVAL;
-use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::VOTER_DOWN;
 use crate::foreground::{Decision, Ending, Members, Signals};
+use crate::lifecycle::limits::NODE_CALL_TIMEOUT;
 use crate::ports::{Clock, NodeError};
-use crate::update::limits::NODE_CALL_TIMEOUT;
+use crate::update::History;
 use crate::views::status::Status;
 use crate::{ClusterHandle, ClusterPoller};
 

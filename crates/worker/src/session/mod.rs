@@ -14,19 +14,19 @@ use tokio::task::JoinSet;
 
 pub use self::heartbeats::Heartbeats;
 pub use self::members::MemberCheck;
-use crate::aggregate::{History, Update};
 use crate::codec::encode_command_after;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
 use crate::domain::time::Moment;
+use crate::event::{Event, PauseRequested, ResumeRequested};
 use crate::foreground::{BY_APPLY, Decision, Directive, Ending, Goal, Reason, Signals, Wait, WorkerFailure, decide};
+use crate::lifecycle::limits::EC2_CALL_TIMEOUT;
 use crate::ownership::Ownership;
 use crate::ports::{Clock, EventLog, Expected, FleetError, ReadError, Wanted};
 use crate::sleep_watch::{ClockJump, SleepWatch};
 use crate::store::{fold_aggregate, read_update};
-use crate::update::event::{Event, PauseRequested, ResumeRequested};
-use crate::update::limits::EC2_CALL_TIMEOUT;
+use crate::update::{History, Update};
 use crate::{ClusterHandle, Commands, Stop, Worker, WorkerError};
 
 /// The interval between reads of the update's stream. It is short enough that users notice no delay.

@@ -2,11 +2,11 @@
 
 use super::SurveyRequest;
 use crate::domain::ids::{Address, NodeName, Revision, UpdateId};
+use crate::event::{PlannedMember, Role, UpdateRequested};
+use crate::lifecycle::state::{Recorded, fold};
 use crate::ports::{EventLog, ReadError};
 use crate::store::{UNTIMED, read_update, recent_admissions};
 use crate::supersede::claim;
-use crate::update::event::{PlannedMember, Role, UpdateRequested};
-use crate::update::state::{Recorded, fold};
 
 #[derive(Default)]
 pub(super) struct EarlierPlans {

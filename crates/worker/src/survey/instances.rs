@@ -6,18 +6,17 @@ use std::net::IpAddr;
 use super::earlier::EarlierPlans;
 use super::{Resolved, SurveyRequest, configured_at, is_configured, list, name_tag, resolve};
 use crate::ClusterHandle;
-use crate::aggregate::Operation;
 use crate::concurrent::describe_each;
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::Instance;
 use crate::domain::membership::Membership;
 use crate::domain::reason::Code;
+use crate::event::{Operation, Reason, UpdateRequested};
+use crate::lifecycle::observed::{Survey, SurveyedMember};
 use crate::own_instance::is_own_instance;
+use crate::plan::{failed_check, or_leave_out};
 use crate::ports::{FleetError, Wanted};
-use crate::update::event::{Reason, UpdateRequested};
-use crate::update::observed::{Survey, SurveyedMember};
-use crate::update::plan::{failed_check, or_leave_out};
 
 const RETIRE_REPLICA: &str = "replace the replica, or remove it from the worker's configuration";
 

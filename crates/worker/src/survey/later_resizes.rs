@@ -1,11 +1,11 @@
 //! Reads the resizes that a rollback could overwrite. They may have run while its request was waiting for a worker.
 
 use super::SurveyRequest;
-use crate::aggregate::follow_up::{Recent, RecentUpdate, overwrite};
 use crate::codec::Admissions;
+use crate::event::Reason;
 use crate::ports::ReadError;
 use crate::store::{UNTIMED, fold_aggregate, read_recent_admissions};
-use crate::update::event::Reason;
+use crate::update::follow_up::{Recent, RecentUpdate, overwrite};
 
 /// The reason to reject a rollback, if it would overwrite a later resize. An unreadable stream proves nothing.
 pub(super) async fn overwritten_by(for_request: SurveyRequest<'_>) -> Result<Option<Reason>, ReadError> {

@@ -9,9 +9,9 @@ use super::{Resolved, configured_at, name_tag, resolve};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::instance::Instance;
 use crate::domain::membership::{Membership, MissingNode};
+use crate::event::Role;
+use crate::lifecycle::observed::SurveyedMember;
 use crate::ports::{FleetError, NodeError, Wanted};
-use crate::update::event::Role;
-use crate::update::observed::SurveyedMember;
 use crate::{ClusterHandle, NodeMapping};
 
 /// Identifies the voter that gossip lacks: the only node with a known instance that is absent and does not respond.

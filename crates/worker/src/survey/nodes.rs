@@ -12,10 +12,10 @@ use crate::domain::ids::Address;
 use crate::domain::membership::{Gossip, Membership, StaleEntry, WithoutDeadVoters, unreachable_clients_address};
 use crate::domain::quorum::Voters;
 use crate::domain::reason::Code;
+use crate::event::Reason;
+use crate::lifecycle::observed::Survey;
+use crate::plan::failed_check;
 use crate::ports::{ClusterAdmin, NodeError};
-use crate::update::event::Reason;
-use crate::update::observed::Survey;
-use crate::update::plan::failed_check;
 
 /// The error of each seed and member whose gossip could not be read.
 pub(super) type Unresponsive = BTreeMap<Address, NodeError>;

@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::ids::{Incarnation, UpdateId};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::foreground::{Ending, Goal};
 use esdb_rollout_core::ports::{Clock, EventLog};
+use esdb_rollout_core::update::History;
 use esdb_rollout_sim::world::Random;
 use esdb_rollout_worker::session::{Heartbeats, Options, POLL_INTERVAL, Runner, Session};
 use esdb_rollout_worker::{Commands, Worker};

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::io::{self, Write};
 
-use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::update::History;
 use esdb_rollout_views::screen::Form;
 use esdb_rollout_views::timeline;
 use sha2::{Digest, Sha256};

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::ClusterName;
+use esdb_rollout_core::event::{OnRestartTimeout, Reason, Run};
+use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_core::ports::EventLog;
-use esdb_rollout_core::update::action::Call;
-use esdb_rollout_core::update::event::{OnRestartTimeout, Reason};
-use esdb_rollout_core::update::task::Run;
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 use tokio::time::sleep;
 

@@ -4,12 +4,12 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::UpdateId;
+use esdb_rollout_core::update::History;
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::final_incident::{FinalIncident, Findings};
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 
 use crate::bugs::Bug;
 use crate::invariants::{Checker, Entry, START, responds};
@@ -121,7 +121,8 @@ impl IncidentCheck {
 
             let causes = Cause::all(events, w);
             let history: History = events.iter().map(|e| e.decode(update)).collect();
-            let account = Account::in_history(UpdateId(update), &history, &Heard::default(), START + w.now());
+            let account =
+                UpdateStatus::in_history(UpdateId(update), &history, &LiveObservations::default(), START + w.now());
             let findings = Findings::of(&history, &account);
             self.resolve(c, w, UpdateId(update), &findings, bug);
 

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::History;
-use esdb_rollout_core::aggregate::follow_up::{Meaning, Verb};
 use esdb_rollout_core::domain::ids::{NodeName, Revision, UpdateId};
+use esdb_rollout_core::update::History;
+use esdb_rollout_core::update::follow_up::{Meaning, Verb};
 use esdb_rollout_sim::world::{Random, World};
 use esdb_rollout_views::steps::Action;
-use esdb_rollout_views::trouble::Account;
+use esdb_rollout_views::trouble::UpdateStatus;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -43,7 +43,7 @@ pub struct Append {
 }
 
 /// How to start `apply` for an unfinished update that no process runs, unless the steps put a command before that.
-pub fn advised_launch(account: &Account, c: &mut Checker, now: Duration) -> Option<Launch> {
+pub fn advised_launch(account: &UpdateStatus, c: &mut Checker, now: Duration) -> Option<Launch> {
     for step in &account.status.steps {
         match step.action {
             Action::Recover => return Some(Launch::Recover),
@@ -57,7 +57,7 @@ pub fn advised_launch(account: &Account, c: &mut Checker, now: Duration) -> Opti
 }
 
 /// Sends the resignation that an alert about a leader outside the plan advises. Every scenario's operator does that.
-pub fn resign_as_advised(account: &Account, c: &mut Checker, w: &mut World) {
+pub fn resign_as_advised(account: &UpdateStatus, c: &mut Checker, w: &mut World) {
     let Some(alert) = account.status.alerts().find(|alert| alert.code == "unplannedLeader") else { return };
     let remedy = alert.remedy.as_deref().unwrap_or_default();
 
@@ -120,7 +120,7 @@ impl OnCall {
     /// Reads the status of the latest update. `history` supplies only the revision that an append expects.
     pub fn attend(
         &mut self,
-        account: &Account,
+        account: &UpdateStatus,
         history: &History,
         has_ended: bool,
         c: &mut Checker,
@@ -158,7 +158,7 @@ impl OnCall {
     }
 
     /// Reads the steps in their order, and reports one that no operator should have been advised to take.
-    fn first_possible_step(&self, account: &Account, c: &mut Checker, now: Duration) -> Option<Advice> {
+    fn first_possible_step(&self, account: &UpdateStatus, c: &mut Checker, now: Duration) -> Option<Advice> {
         let steps = &account.status.steps;
 
         // Every fault that can be repaired has been, so a remedy changes nothing.
@@ -207,7 +207,13 @@ impl OnCall {
     }
 
     /// Without a step to follow, the operator rolls a blocked update back once, supersedes it, or cancels it.
-    fn give_up(&mut self, account: &Account, seen: Option<Revision>, c: &mut Checker, now: Duration) -> Option<Append> {
+    fn give_up(
+        &mut self,
+        account: &UpdateStatus,
+        seen: Option<Revision>,
+        c: &mut Checker,
+        now: Duration,
+    ) -> Option<Append> {
         let update = account.progress.update;
         match self.random.below(4) {
             0 | 1 if !self.has_rolled_back => self.roll_back(update, None, seen, c, now),
@@ -232,7 +238,7 @@ impl OnCall {
     /// Repeats the request for all nodes, for those that are up or with a larger type, or rolls the update back.
     fn next_request(
         &mut self,
-        account: &Account,
+        account: &UpdateStatus,
         supersedes: Option<Uuid>,
         c: &Checker,
         now: Duration,

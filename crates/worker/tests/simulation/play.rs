@@ -10,8 +10,8 @@ use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
 use esdb_rollout_core::domain::instance::{ACCEPTS_TAG, FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
+use esdb_rollout_core::lifecycle::observed::Policy;
 use esdb_rollout_core::ports::{Expected, NewEvent, SystemClock};
-use esdb_rollout_core::update::observed::Policy;
 use esdb_rollout_rig::seeded::runtime::Builder;
 use esdb_rollout_sim::model::{Fault, Reachability, WorldConfig};
 use esdb_rollout_sim::ports::SimPorts;
@@ -475,7 +475,7 @@ impl Play {
         let (append, is_over) = self.shared.observe(|c, w| {
             let (account, history) = status.shown(w);
             let has_alert = account.status.alerts().next().is_some();
-            let is_parked = account.progress.verdict == "parked";
+            let is_parked = account.progress.verdict.name() == "parked";
             let is_over = c.check_liveness(w.now(), has_alert, is_parked);
 
             // Between two updates, the status is still that of the first.

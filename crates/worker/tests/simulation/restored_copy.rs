@@ -17,12 +17,12 @@ use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, Revision, StreamName, WorkerName};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
+use esdb_rollout_core::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
+use esdb_rollout_core::lifecycle::observed::Policy;
 use esdb_rollout_core::ports::wrapper::{self, Call, Kind, Response};
 use esdb_rollout_core::ports::{
     CallClass, ClusterAdmin, EventLog, Expected, Fleet, FleetError, NewEvent, NodeError, SystemClock, Wanted,
 };
-use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
-use esdb_rollout_core::update::observed::Policy;
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Random, SimWorld, World};

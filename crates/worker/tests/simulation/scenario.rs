@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Address;
-use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
+use esdb_rollout_core::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_sim::world::{Random, Shape};
 

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::{History, Service};
 use esdb_rollout_core::domain::availability::{Availability, ClusterPoll, PolledNode};
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::update::{History, Service};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::frame::Steps;
 use esdb_rollout_views::notice::Notice;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -57,9 +57,7 @@ fn poll(w: &World) -> ClusterPoll {
         node
     };
 
-    let mut poll = ClusterPoll::default();
-    poll.nodes = (0..w.node_count()).map(node).collect();
-    poll
+    ClusterPoll { nodes: (0..w.node_count()).map(node).collect(), ..ClusterPoll::default() }
 }
 
 impl StatusCheck {
@@ -68,13 +66,13 @@ impl StatusCheck {
     }
 
     /// The status and the history, as of the last comparison.
-    pub fn shown(&self, w: &World) -> (Account, &History) {
-        self.shown_with(Heard::default(), w)
+    pub fn shown(&self, w: &World) -> (UpdateStatus, &History) {
+        self.shown_with(LiveObservations::default(), w)
     }
 
     /// The same once the last `apply` has exited.
-    pub fn unattended(&self, w: &World) -> Account {
-        self.shown_with(Heard::default().after_exit(), w).0
+    pub fn unattended(&self, w: &World) -> UpdateStatus {
+        self.shown_with(LiveObservations::default().after_exit(), w).0
     }
 
     /// Whether it shows an update that has not ended, and no later request waits.
@@ -83,9 +81,9 @@ impl StatusCheck {
         self.history.state().end.is_none() && open.map(|(update, _)| *update).eq([self.update])
     }
 
-    fn shown_with(&self, heard: Heard, w: &World) -> (Account, &History) {
+    fn shown_with(&self, heard: LiveObservations, w: &World) -> (UpdateStatus, &History) {
         let heard = heard.with_poll(self.history.state(), Some(&self.poll));
-        (Account::in_history(UpdateId(self.update), &self.history, &heard, START + w.now()), &self.history)
+        (UpdateStatus::in_history(UpdateId(self.update), &self.history, &heard, START + w.now()), &self.history)
     }
 
     /// Compares the status with the world. Must be called once per second.
@@ -267,14 +265,14 @@ fn has_the_right_verdict(events: &[Entry], status: &Value) -> bool {
 }
 
 /// Compares each member of an unfinished update, and the notices about it, with the world.
-fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<String> {
+fn untrue_of_members(checker: &Checker, w: &World, account: &UpdateStatus) -> Option<String> {
     (0..w.node_count()).filter(|n| checker.is_watched(*n)).find_map(|n| {
         let untrue = untrue_of_member(checker, w, account, n)?;
         Some(format!("{} {untrue}", w.config().names[n]))
     })
 }
 
-fn untrue_of_member(checker: &Checker, w: &World, account: &Account, n: usize) -> Option<&'static str> {
+fn untrue_of_member(checker: &Checker, w: &World, account: &UpdateStatus, n: usize) -> Option<&'static str> {
     let Some(member) = account.status.members.iter().find(|member| member.name.as_str() == w.config().names[n]) else {
         return Some("is not listed");
     };
@@ -331,7 +329,7 @@ fn serves_before_its_stop(checker: &Checker, w: &World, n: usize) -> bool {
     is_stop_announced && was_never_stopped && w.own_state(n) == NodeState::Follower
 }
 
-fn untrue_of_quorum(checker: &Checker, w: &World, account: &Account) -> Option<String> {
+fn untrue_of_quorum(checker: &Checker, w: &World, account: &UpdateStatus) -> Option<String> {
     let voters = w.config().voters;
     if !(0..voters).all(|n| checker.is_watched(n)) {
         return None;

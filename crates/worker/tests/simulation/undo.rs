@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Update;
-use esdb_rollout_core::aggregate::follow_up::{Instruction, Meaning, Recent, RecentUpdate, Refusal, Verb, resolve};
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::ids::UpdateId;
-use esdb_rollout_core::update::event::Event;
+use esdb_rollout_core::event::Event;
+use esdb_rollout_core::update::Update;
+use esdb_rollout_core::update::follow_up::{Instruction, Meaning, Recent, RecentUpdate, Refusal, Verb, resolve};
 use esdb_rollout_sim::world::{Random, World};
 use serde_json::{Value, json};
 use uuid::Uuid;

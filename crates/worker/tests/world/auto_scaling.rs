@@ -7,15 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Spec;
 use esdb_rollout_core::domain::auto_scaling::{GroupAccess, InstanceRefresh, ScheduledAction};
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
+use esdb_rollout_core::event::{CancelRequested, CheckOutcome, CheckWaived, RetryRequested, RollbackRequested, Spec};
+use esdb_rollout_core::plan::Waiver;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, CheckWaived, RetryRequested, RollbackRequested};
-use esdb_rollout_core::update::plan::Waiver;
-use esdb_rollout_rig::with_group_access;
-use esdb_rollout_rig::{Rig, Snapshot, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, with_group_access};
 use esdb_rollout_sim::world::{GroupSettings, World};
 use esdb_rollout_worker::{Neighbours, Stop, preview};
 use serde_json::json;

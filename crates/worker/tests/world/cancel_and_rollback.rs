@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
-use esdb_rollout_core::update::event::*;
-use esdb_rollout_core::update::state::State;
+use esdb_rollout_core::event::*;
+use esdb_rollout_core::lifecycle::state::State;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Fault;
 use esdb_rollout_views::why::held_by_a_person;

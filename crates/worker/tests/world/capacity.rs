@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Spec;
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::capacity::{ReservationInspection, ReservationState, WantedPlace};
 use esdb_rollout_core::domain::inspection::{Right, Unanswered};
 use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::event::{CancelRequested, Event, ResumeRequested, Spec, UpdateRequested};
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{CallClass, Expected, Fleet, FleetError, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, Event, ResumeRequested, UpdateRequested};
 use esdb_rollout_rig::{Rig, put_spec, quick_world, request};
 use esdb_rollout_sim::world::World;
 use serde_json::json;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use esdb_rollout_core::codec::{CHECKPOINT, CheckpointMoved, encode_admission, encode_record};
 use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName};
+use esdb_rollout_core::event::{Admission, AdmissionEvent, CancelRequested, UpdateRequested};
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::{AppendError, Appended, EventLog, Expected, NewEvent};
-use esdb_rollout_core::update::event::{Admission, AdmissionEvent, CancelRequested, UpdateRequested};
 use esdb_rollout_rig::logs::LoggedErrors;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Write;

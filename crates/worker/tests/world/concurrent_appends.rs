@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use esdb_rollout_core::codec::{Writer, encode_admission, encode_facts, fact_id};
 use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
+use esdb_rollout_core::event::{Admission, AdmissionEvent, Event, Kind};
 use esdb_rollout_core::ports::{AppendError, Appended, EventLog, Expected, NewEvent, StoredEvent};
-use esdb_rollout_core::update::event::{Admission, AdmissionEvent, Event, Kind};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{SimWorld, World};
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use esdb_rollout_core::domain::catch_up::DataKept;
 use esdb_rollout_core::domain::ids::WorkerName;
 use esdb_rollout_core::domain::instance::InstanceState;
-use esdb_rollout_core::update::event::Event;
+use esdb_rollout_core::event::Event;
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 
 use esdb_rollout_rig::bomb::{Bomb, When, mined};

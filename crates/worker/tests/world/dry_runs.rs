@@ -62,7 +62,7 @@ async fn an_error_is_quoted_and_only_a_denial_or_the_free_plan_refuses() {
         );
         let text = plan.text(false);
 
-        assert_eq!(plan.verdict, verdict, "{text}");
+        assert_eq!(serde_json::json!(plan.verdict), verdict, "{text}");
         assert!(text.contains(&format!("{code}: EC2's own words")), "{text}");
         assert!(text.contains(advice), "{text}");
         assert_eq!(text.contains("IAM"), advice == "IAM", "only a denial mentions IAM: {text}");

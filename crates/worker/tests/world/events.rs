@@ -1,7 +1,6 @@
 //! The stored JSON of every event type, compared with `tests/fixtures/events/*.json`. These fixtures are the storage
 //! contract: they are edited manually, and names are only ever added. `Type.json` has every field, and
-//! `Type.minimal.json` has only the required ones. `added/` has the types and fields that the released `Event` cannot
-//! represent.
+//! `Type.minimal.json` has only the required ones. `added/` has the types and fields that later releases added.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -18,12 +17,12 @@ use esdb_rollout_core::domain::ids::{
 };
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
-use esdb_rollout_core::ports::{NewEvent, StoredEvent};
-use esdb_rollout_core::update::event::{
+use esdb_rollout_core::event::{
     AssignedBecause, Event, Gate, GateName, Hook, Kind, NodeResult, OnFailure, OnRestartTimeout, OnSilentNode, Outcome,
     RestartKind, RestoredBy, Role, StopReason,
 };
-use esdb_rollout_core::update::state::{Body, fold};
+use esdb_rollout_core::lifecycle::state::{Body, fold};
+use esdb_rollout_core::ports::{NewEvent, StoredEvent};
 use esdb_rollout_rig::{feature_types, lifecycle_types};
 use esdb_rollout_worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
 use serde::Serialize;

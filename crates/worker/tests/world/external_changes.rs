@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::Operation;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::inspection::ScheduledEvent;
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::event::Operation;
+use esdb_rollout_core::event::*;
+use esdb_rollout_core::lifecycle::state::{End, State};
 use esdb_rollout_core::ports::Clock;
-use esdb_rollout_core::update::event::*;
-use esdb_rollout_core::update::state::{End, State};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::world::World;
@@ -423,7 +423,7 @@ async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again(
         let (worker, stop) = rig.spawn(0);
 
         // An operator stops the first updated voter while the update dwells.
-        let state = until(&rig, "the first voter", |s| s.results.len() == 2 && s.in_hand.is_none()).await;
+        let state = until(&rig, "the first voter", |s| s.results.len() == 2 && s.current.is_none()).await;
         let updated = state.order[1].clone();
         let n = rig.world.with(|w| w.config().names.iter().position(|name| *name == updated.as_str())).unwrap();
         let id = rig.world.with(|w| w.instance_of(n).clone());

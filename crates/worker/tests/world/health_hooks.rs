@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::ClusterName;
-use esdb_rollout_core::update::event::Reason;
-use esdb_rollout_core::update::task::Run;
+use esdb_rollout_core::event::{Reason, Run};
 use esdb_rollout_rig::{Rig, request, world};
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Terms, unknown_command};
 use tokio::time::sleep;

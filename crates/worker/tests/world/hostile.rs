@@ -9,15 +9,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::{Activity, History};
 use esdb_rollout_core::codec::{CHECKPOINT, decode};
 use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::event::{CancelRequested, Event, Kind};
+use esdb_rollout_core::lifecycle::state::{Body, End, Recorded, State, UNANSWERED_HELD, fold};
+use esdb_rollout_core::lifecycle::steps::answer_command;
 use esdb_rollout_core::ports::StoredEvent;
-use esdb_rollout_core::update::event::{CancelRequested, Event, Kind};
-use esdb_rollout_core::update::lifecycle::answer_command;
-use esdb_rollout_core::update::state::{Body, End, Recorded, State, UNANSWERED_HELD, fold};
+use esdb_rollout_core::update::{Activity, History};
 use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
 use esdb_rollout_rig::{Rig, lifecycle_types, quick_world, request};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
@@ -131,7 +131,7 @@ proptest! {
         prop_assert_eq!(whole.last_revision(), Some(Revision(history.len() as u64 - 1)));
 
         // Only events in a legal order can mark a node as out of service or as updated.
-        if let Some(current) = &whole.in_hand {
+        if let Some(current) = &whole.current {
             prop_assert!(whole.plan.as_ref().is_some_and(|p| p.members.iter().any(|m| m.node == current.node)));
             prop_assert!(!Activity::of(current).is_under_way() || !current.return_types.is_empty());
         }
@@ -298,7 +298,7 @@ fn an_invalid_node_timeout_does_not_crash_the_worker() {
 
         let history: History = history.iter().map(|e| decode(e, Moment::default())).collect();
         let state = history.state();
-        assert!(state.in_hand.is_some(), "{number}: {:?}", state.broken);
+        assert!(state.current.is_some(), "{number}: {:?}", state.broken);
         assert!(state.broken.is_none(), "{number}: {:?}", state.broken);
         look(&history, Some(InstanceState::Running), Moment(Duration::from_secs(60)));
     }
@@ -428,7 +428,7 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         let state = one_stream.state();
         let parked = state.parked.as_ref().map(|p| p.code.as_str());
         assert_eq!(parked, Some("historyIllegal"), "{fact}: {one_stream}");
-        assert!(state.in_hand.as_ref().is_none_or(|h| !Activity::of(h).is_under_way()), "{fact}: {one_stream}");
+        assert!(state.current.as_ref().is_none_or(|h| !Activity::of(h).is_under_way()), "{fact}: {one_stream}");
 
         // The other cluster is not affected.
         other.append(request_for_the_other_cluster(), 2).await;
@@ -588,7 +588,7 @@ fn the_state_kept_for_forged_facts_is_bounded() {
         assert_eq!(state.broken, None, "attempt {attempt}");
     }
 
-    let failed_starts = &state.in_hand.as_ref().unwrap().failed_starts;
+    let failed_starts = &state.current.as_ref().unwrap().failed_starts;
     assert_eq!(failed_starts.len(), 1_000);
     assert_eq!(failed_starts.iter().map(|f| f.code.len()).max(), Some(200));
 

@@ -9,8 +9,8 @@ use esdb_rollout_core::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_facts
 use esdb_rollout_core::domain::ids::{
     ADMISSION_PREFIX, ClusterName, Incarnation, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName,
 };
+use esdb_rollout_core::event::Event;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::Event;
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_worker::{Limits, StartPoint, Stop};
 use serde_json::json;

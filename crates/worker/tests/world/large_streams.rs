@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::{ProbeSpec, Spec};
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::reason::WRITE_GAP;
 use esdb_rollout_core::domain::writes::ProbedWrites;
+use esdb_rollout_core::event::{ProbeSpec, Spec};
 use esdb_rollout_core::ports::{Expected, NewEvent, ReadError};
 use esdb_rollout_rig::{Rig, put_spec, quick_world, request};
 use esdb_rollout_worker::{PROBE_REPORTED, ProbeReport, REPORTS_KEPT, probe_stream, read_all};
@@ -28,9 +28,7 @@ async fn append(rig: &Rig, stream: &StreamName, length: u64, event_type: &str, d
 
 /// The final report of a remote probe.
 fn report(longest_gap_seconds: f64) -> Value {
-    let mut writes = ProbedWrites::default();
-    writes.acknowledged = 50;
-    writes.longest_gap_seconds = longest_gap_seconds;
+    let writes = ProbedWrites { acknowledged: 50, longest_gap_seconds, ..ProbedWrites::default() };
     json!(ProbeReport::new("web-1", writes, true))
 }
 

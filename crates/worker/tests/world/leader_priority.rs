@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::update::event::{CancelRequested, PauseRequested};
+use esdb_rollout_core::event::{CancelRequested, PauseRequested};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use tokio::time::sleep;
 

@@ -8,13 +8,12 @@ use esdb_rollout_core::domain::auto_scaling::{GroupAccess, StatusByInstance};
 use esdb_rollout_core::domain::ids::{InstanceId, StreamName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::event::UpdateRequested;
 use esdb_rollout_core::ports::wrapper::{FleetWrapper, LogWrapper};
 use esdb_rollout_core::ports::{
     AppendError, Appended, Clock, Done, EventLog, Expected, Fleet, FleetError, LocalRead, NewEvent,
 };
-use esdb_rollout_core::update::event::UpdateRequested;
-use esdb_rollout_rig::with_group_access;
-use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_rig::{Rig, quick_world, request, with_group_access};
 use tokio::time::sleep;
 
 const SUSPENDED_FOR: Duration = Duration::from_secs(600);

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::event::Event;
 use esdb_rollout_core::ports::wrapper::AdminWrapper;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
-use esdb_rollout_core::update::event::Event;
 use esdb_rollout_rig::{Rig, quick_world, request};
 
 /// The error of a call, or `None` if it never returns.

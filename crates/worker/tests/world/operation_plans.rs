@@ -5,20 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::{Operation, ResolvedSpec, Spec};
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::ReservationSettings;
 use esdb_rollout_core::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, Scavenge};
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::event::{CancelRequested, CheckOutcome, Event, Operation, Reason, Run, Spec, UpdateRequested};
+use esdb_rollout_core::lifecycle::state::End;
+use esdb_rollout_core::plan::{Assessment, ResolvedSpec};
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, Event, Reason, UpdateRequested};
-use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_core::update::state::End;
-use esdb_rollout_core::update::task::Run;
-use esdb_rollout_rig::with_group_access;
-use esdb_rollout_rig::{Rig, Snapshot, put_spec, quick_world};
+use esdb_rollout_rig::{Rig, Snapshot, put_spec, quick_world, with_group_access};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{
     Commands, Job, Neighbours, RunResult, Stop, Terms, preview, read_history, resolve_spec, unknown_command,
@@ -61,7 +58,7 @@ fn scavenge() -> Operation {
 
 fn request_data(spec: &Spec, mut fields: Value) -> Value {
     fields["cluster"] = "prod".into();
-    put_spec(&spec, &mut fields);
+    put_spec(spec, &mut fields);
     fields
 }
 
@@ -181,8 +178,7 @@ async fn a_stopped_node_is_not_planned_as_skipped_although_it_has_the_target_typ
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_scavenge() {
     const GB: u64 = 1 << 30;
-    let mut threaded = Scavenge::default();
-    threaded.threads = Some(64);
+    let threaded = Scavenge { threads: Some(64), ..Scavenge::default() };
 
     // The change of the world, the operation, the check that refuses it, and the check that warns.
     type Case = (fn(&mut World), Operation, &'static str, &'static str);
@@ -317,8 +313,7 @@ async fn an_estimate_comes_from_the_same_operation() {
 async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
     let rig = Rig::new(quick_world(465));
 
-    let mut throttled = Scavenge::default();
-    throttled.throttle_percent = Some(50);
+    let throttled = Scavenge { throttle_percent: Some(50), ..Scavenge::default() };
     let mut with_argument = Run::of("process");
     with_argument.arguments.insert("version".into(), "24.10.14".into());
     let mut with_version = Run::of("process");

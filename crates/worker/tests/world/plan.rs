@@ -13,14 +13,14 @@ use esdb_rollout_core::domain::inspection::{IamAction, Inspection, ScheduledEven
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceDetails, TypeDetails, TypeInfo};
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::quorum::Voters;
-use esdb_rollout_core::ports::wrapper::{AdminWrapper, Call, FleetWrapper, Kind, Response};
-use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError};
-use esdb_rollout_core::update::event::{
+use esdb_rollout_core::event::{
     CancelRequested, CheckOutcome, CheckWaived, Event, OnSilentNode, PlannedCheck, Role, Severity, UpdateRequested,
 };
-use esdb_rollout_core::update::limits::RESTART_REST;
-use esdb_rollout_core::update::plan::{Assessment, CATALOGUE, Waiver, foretold};
-use esdb_rollout_core::update::state::End;
+use esdb_rollout_core::lifecycle::limits::RESTART_REST;
+use esdb_rollout_core::lifecycle::state::End;
+use esdb_rollout_core::plan::{Assessment, CATALOGUE, Waiver, foretold};
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, Call, FleetWrapper, Kind, Response};
+use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{ClusterHandle, NodeMapping, Stop};

@@ -9,8 +9,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::{ClusterName, InstanceId};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
-use esdb_rollout_core::update::event::Event;
-use esdb_rollout_core::update::limits::ACT_WINDOW;
+use esdb_rollout_core::event::Event;
+use esdb_rollout_core::lifecycle::limits::ACT_WINDOW;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
@@ -115,7 +115,7 @@ async fn lose_a_voter(rig: &Rig, loss: Loss) -> (usize, usize) {
     // The replica is updated first, so the second stop is a voter's.
     rig.until("InstanceStopRequested", 2).await;
     let stream = rig.read().await;
-    let instance = &stream.state().in_hand.as_ref().unwrap().instance;
+    let instance = &stream.state().current.as_ref().unwrap().instance;
     let stopped_voter = rig.world.with(|w| (0..3).find(|n| w.instance_of(*n) == instance)).unwrap();
     while rig.world.with(|w| w.instance_state(stopped_voter)) == InstanceState::Running {
         tokio::time::sleep(Duration::from_millis(50)).await;

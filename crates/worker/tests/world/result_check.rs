@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::update::event::*;
+use esdb_rollout_core::event::*;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Fault;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use tokio::time::{Instant, sleep};
 
 const LIMIT: Duration = Duration::from_secs(600);
@@ -32,7 +32,7 @@ async fn resize_with_a_reverted_replica(rig: &Rig) {
 
 async fn status(rig: &Rig) -> String {
     let history = crate::servers::history(rig).await;
-    Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string()
+    UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), rig.clock.wall()).to_string()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -5,19 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::{History, Operation, ResolvedSpec, Spec};
 use esdb_rollout_core::domain::ids::{Address, ClusterName};
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::event::*;
+use esdb_rollout_core::event::{HookNames, LicenseStatus, Operation, Run, Spec};
+use esdb_rollout_core::plan::{Assessment, ResolvedSpec};
 use esdb_rollout_core::ports::wrapper::AdminWrapper;
 use esdb_rollout_core::ports::{ClusterAdmin, Expected, NewEvent, NodeError};
-use esdb_rollout_core::update::event::*;
-use esdb_rollout_core::update::event::{HookNames, LicenseStatus};
-use esdb_rollout_core::update::plan::Assessment;
-use esdb_rollout_core::update::task::Run;
+use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_views::plan::PlanView;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Terms, preview, read_history};
 use serde_json::json;
 
@@ -54,8 +53,8 @@ pub async fn history(rig: &Rig) -> History {
     read_history(&*rig.log, rig.update, Moment::default()).await.unwrap()
 }
 
-async fn status(rig: &Rig) -> Account {
-    Account::in_history(rig.update, &history(rig).await, &Heard::default(), rig.clock.wall())
+async fn status(rig: &Rig) -> UpdateStatus {
+    UpdateStatus::in_history(rig.update, &history(rig).await, &LiveObservations::default(), rig.clock.wall())
 }
 
 /// The license status that each `CaughtUp` recorded, in order.

@@ -4,13 +4,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::codec::event_data;
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::event::{Operation, PauseRequested, Reason, ResumeRequested, Run, Spec};
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{PauseRequested, Reason, ResumeRequested};
-use esdb_rollout_core::update::task::Run;
 use esdb_rollout_rig::{Rig, put_spec, quick_world, request};
 use esdb_rollout_sim::world::SimWorld;
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Stop, Terms, WorkerError, unknown_command};
@@ -23,7 +21,7 @@ const LIMIT: Duration = Duration::from_secs(4 * 3600);
 
 pub async fn submit(rig: &Rig, task: &Spec) {
     let mut data = json!({ "cluster": "prod" });
-    put_spec(&task, &mut data);
+    put_spec(task, &mut data);
     let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -232,8 +230,7 @@ async fn hooks_run_around_each_node_and_a_failing_before_node_hook_blocks_it() {
 
 /// A scavenge takes 10 s without a throttle.
 fn throttled_scavenge(throttle_percent: u32) -> Spec {
-    let mut scavenge = Scavenge::default();
-    scavenge.throttle_percent = Some(throttle_percent);
+    let scavenge = Scavenge { throttle_percent: Some(throttle_percent), ..Scavenge::default() };
     Spec::new(Operation::Scavenge(scavenge))
 }
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout_core::codec::encode_command;
 use esdb_rollout_core::domain::ids::{Revision, StreamName, UpdateId};
-use esdb_rollout_core::ports::{Clock, Expected, NewEvent};
-use esdb_rollout_core::update::event::{
+use esdb_rollout_core::event::{
     CancelRequested, Event, PauseRequested, ResumeRequested, RetryRequested, UpdateRequested,
 };
-use esdb_rollout_core::update::state::End;
+use esdb_rollout_core::lifecycle::state::End;
+use esdb_rollout_core::ports::{Clock, Expected, NewEvent};
 use esdb_rollout_sim::model::Fault;
 use esdb_rollout_views::article;
 use esdb_rollout_worker::Stop;

@@ -13,18 +13,17 @@ use std::mem::discriminant;
 use std::path::Path;
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Update;
 use esdb_rollout_core::codec::{decode, written_at};
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::scavenge::Scavenged;
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::event::{ResumeRequested, RetryRequested};
+use esdb_rollout_core::lifecycle::state::{Body, End, Recorded, State, fold};
 use esdb_rollout_core::ports::StoredEvent;
-use esdb_rollout_core::update::event::{ResumeRequested, RetryRequested};
-use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
-use esdb_rollout_rig::with_group_access;
-use esdb_rollout_rig::{Rig, lines};
+use esdb_rollout_core::update::Update;
+use esdb_rollout_rig::{Rig, lines, with_group_access};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{StartPoint, Stop, read_all};
 use serde_json::{Value, json};
@@ -127,7 +126,7 @@ fn decoded(events: &[StoredEvent]) -> Vec<Recorded> {
 
 /// Formats a state as the fixtures' `folded` field does: the current node, the number of results, and the flags.
 fn summary(state: &State) -> String {
-    let current = state.in_hand.as_ref().map_or("-".into(), |node| format!("{}:{:?}", node.node, node.step));
+    let current = state.current.as_ref().map_or("-".into(), |node| format!("{}:{:?}", node.node, node.step));
     let flags = [
         (" parked", state.parked.is_some()),
         (" paused", state.paused.is_some()),
@@ -251,14 +250,15 @@ async fn assert_finished(name: &str, events: &[StoredEvent], cut: usize, effect:
     ));
     let has_canary = WITH_CANARY.contains(&name);
     let operator = if has_canary { Some(tokio::spawn(retry_lost_elections(rig.share()))) } else { None };
-    let (history, state) = rig.ended(LIMIT).await;
+    let ended = rig.until_end(LIMIT).await;
+    let (history, state) = (ended.recorded(), ended.state().clone());
     worker.abort();
     if let Some(operator) = operator {
         operator.abort();
     }
 
     // The update ends as it did in its release, unless a scavenge cannot be verified.
-    let shown = format!("{name}, taken over after {cut} events\n{}", lines(&history));
+    let shown = format!("{name}, taken over after {cut} events\n{}", lines(history));
     assert_eq!(state.broken, None, "{shown}");
     let unverified = unverified_scavenges(name, &events[..cut], effect);
     if unverified.is_empty() {
@@ -450,8 +450,9 @@ async fn a_plain_resize_writes_only_what_earlier_releases_read() {
 /// Runs the request of a recorded stream, and asserts that its release could read the new stream.
 async fn assert_written_as(then: &[StoredEvent]) {
     let rig = recorded_world();
-    let (history, _) = rig.run(serde_json::from_value(then[0].data.clone()).unwrap(), LIMIT).await;
-    assert!(history.iter().all(|event| matches!(event.body, Body::Event(_))), "{}", lines(&history));
+    let ended = rig.run_to_end(serde_json::from_value(then[0].data.clone()).unwrap(), LIMIT).await;
+    let history = ended.recorded();
+    assert!(history.iter().all(|event| matches!(event.body, Body::Event(_))), "{}", lines(history));
 
     let mut now = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
     // These depend on timing.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::domain::catch_up::DataKept;
 use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
-use esdb_rollout_core::update::event::{Event, NodeResult, UpdateRequested};
+use esdb_rollout_core::event::{Event, NodeResult, UpdateRequested};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_worker::Stop;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::update::event::{CheckWaived, PlannedCheck, Severity, UpdateRequested};
+use esdb_rollout_core::event::{CheckWaived, PlannedCheck, Severity, UpdateRequested};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 
@@ -77,7 +77,7 @@ async fn first_node(rig: &Rig) -> (String, String) {
 
     let stream = rig.read().await;
     let plan = stream.state().plan.as_ref().unwrap();
-    assert_eq!(stream.state().in_hand.as_ref().unwrap().node, plan.order[0]);
+    assert_eq!(stream.state().current.as_ref().unwrap().node, plan.order[0]);
 
     let notes = plan.checks.iter().filter(|check| check.code == "voterRestarted").map(|check| check.found.clone());
     (plan.order[0].to_string(), notes.collect())

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::Operation;
-use esdb_rollout_core::aggregate::{ProbeSpec, Spec};
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::reason::WRITE_GAP;
 use esdb_rollout_core::domain::writes::ProbedWrites;
+use esdb_rollout_core::event::{Event, Operation, ProbeSpec, RetryRequested, Spec, WritesProbed};
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{Event, RetryRequested, WritesProbed};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
 use esdb_rollout_worker::{PROBE_REPORTED, Probe, ProbeReport, probe_stream};
@@ -95,9 +93,7 @@ async fn a_write_gap_on_a_healthy_cluster_blocks_the_next_node_until_a_retry() {
 
 /// Appends a report from an external probe, with its longest gap in seconds. `ends` marks the probe's final report.
 pub async fn report(rig: &Rig, revision: u64, gap: f64, ends: bool) {
-    let mut writes = ProbedWrites::default();
-    writes.acknowledged = 50;
-    writes.longest_gap_seconds = gap;
+    let writes = ProbedWrites { acknowledged: 50, longest_gap_seconds: gap, ..ProbedWrites::default() };
 
     let event = NewEvent {
         id: Uuid::from_u128(0x9e00 + u128::from(revision)),

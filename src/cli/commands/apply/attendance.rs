@@ -22,7 +22,7 @@ use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
 use crate::views::current_node::last_known;
 use crate::views::screen::Form;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::views::{plain, steps};
 use crate::worker::session::{Options, Runner, Session, View};
 use crate::worker::{WorkerError, advance_checkpoint};
@@ -246,7 +246,7 @@ impl<'a> Attendance<'a> {
     }
 
     /// The same, without repeating the status that was `shown`.
-    fn advice(&self, shown: Option<&Account>, is_member_down: bool) -> Vec<String> {
+    fn advice(&self, shown: Option<&UpdateStatus>, is_member_down: bool) -> Vec<String> {
         let tracked = self.tracked();
         let update = tracked.update;
         let is_watched = self.is_watched_by_another();
@@ -263,7 +263,7 @@ impl<'a> Attendance<'a> {
                 lines.push(not_ended.to_owned() + "; follow the steps above");
             }
         } else {
-            let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
+            let heard = if is_watched { LiveObservations::default() } else { LiveObservations::default().after_exit() };
             let mut account = tracked.account(&heard, self.apply.foreground.clock());
             // `resume` must first read the update.
             if self.view.borrow().outage.is_none() {

@@ -5,7 +5,6 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt;
 
 use super::{Apply, Foreground, NOTHING_STARTED, note_if_slow, prompt, waits};
-use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::first_write::{self, Candidate, FirstWrite};
 use crate::app::plan::{PlanTarget, make_plan};
@@ -18,6 +17,7 @@ use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{form, note, print};
 use crate::cli::queries::first_write::confirm as confirm_first_write;
+use crate::event::Spec;
 use crate::ports::ReadError;
 use crate::views::plan::PlanView;
 use crate::views::screen::Form;

@@ -12,9 +12,9 @@ use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{note, note_screen};
 use crate::domain::ids::Revision;
-use crate::update::event::ApprovalGranted;
+use crate::event::ApprovalGranted;
 use crate::views::frame::Steps;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::session::View;
 
 /// How the question at a gate ended.
@@ -59,7 +59,7 @@ impl Apply<'_> {
     ) -> bool {
         let log = self.foreground.log();
         let clock = self.foreground.clock();
-        let account = follower.tracked.account(&Heard::default(), clock);
+        let account = follower.tracked.account(&LiveObservations::default(), clock);
         note_screen(&account.frame().screen(Steps::Omitted));
 
         let answer = async {

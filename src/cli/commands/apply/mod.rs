@@ -32,7 +32,6 @@ use self::confirmation::Confirmation;
 pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
 pub(crate) use self::task::Task;
-use crate::aggregate::Operation;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::start::{gossiped_members, submit};
@@ -51,15 +50,16 @@ use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
+use crate::event::Operation;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
-use crate::update::state::State;
+use crate::lifecycle::state::State;
 use crate::views::frame::Steps;
 use crate::views::plain;
 use crate::views::plan::PlanView;
 use crate::views::screen::Screen;
 use crate::views::status::Status;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::views::update_state::UpdateState;
 use crate::worker::session::{Heartbeats, MemberCheck};
 use crate::worker::{ClusterHandle, ClusterPoller, checkpoint};
@@ -104,7 +104,7 @@ pub(crate) async fn run_task(
         }
         (Task::Continue(tracked), _) => {
             // There is nothing to run, and no cluster to check.
-            ignore_broken_pipe(show_account(&tracked.account(&Heard::default(), clock), args.output))?;
+            ignore_broken_pipe(show_account(&tracked.account(&LiveObservations::default(), clock), args.output))?;
             return Ok(Exit::of(tracked.state()).unwrap_or(Exit::Other));
         }
         (Task::Request(submission), _) => submission.request.cluster.clone(),
@@ -285,7 +285,7 @@ impl Apply<'_> {
             self.announce_continuation(&tracked, request);
         }
 
-        let nodes_left = state.remaining().count() + usize::from(state.in_hand.is_some());
+        let nodes_left = state.remaining().count() + usize::from(state.current.is_some());
         let node_seconds = vec![tracked.history.update().seconds_per_node(); nodes_left.max(1)];
         let mut attendance = Attendance::new(self, tracked);
         let announce_risks = async {
@@ -347,7 +347,7 @@ impl Apply<'_> {
         let clock = self.foreground.clock();
         let mut poller = ClusterPoller::of_handle(self.handle);
         let poll = poller.poll(tracked.members(), clock).await;
-        let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
+        let heard = if is_watched { LiveObservations::default() } else { LiveObservations::default().after_exit() };
 
         let mut screen = Screen::of_lines([""]);
         screen.append(tracked.account_with(&heard, Some(poll), clock).frame().screen(Steps::Omitted));
@@ -432,7 +432,7 @@ impl Apply<'_> {
 
     /// Summarises an update, without the time left, because its worker may be dead.
     fn headline(&self, tracked: &Tracked) -> String {
-        let mut overview = tracked.account(&Heard::default(), self.foreground.clock()).progress;
+        let mut overview = tracked.account(&LiveObservations::default(), self.foreground.clock()).progress;
         overview.seconds_left = None;
 
         // The stream alone does not show whether a process is running it.

@@ -5,10 +5,9 @@ use std::time::Duration;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::aggregate::Operation;
-use crate::update::event::UpdateRequested;
-use crate::update::plan::expected_node_seconds;
-use crate::update::window::{date, is_open, next_opening};
+use crate::event::window::{date, is_open, next_opening};
+use crate::event::{Operation, UpdateRequested};
+use crate::plan::expected_node_seconds;
 use crate::views::plan::labelled;
 use crate::views::screen::Form;
 

@@ -10,11 +10,11 @@ use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::print::note;
 use crate::domain::ids::UpdateId;
 use crate::domain::time::Moment;
+use crate::event::AssignedBecause;
 use crate::foreground::{LISTEN_FOR, Reason, Wait};
 use crate::lease::LEASE;
+use crate::lifecycle::limits::TAKE_OVER_QUIET;
 use crate::ports::Clock;
-use crate::update::event::AssignedBecause;
-use crate::update::limits::TAKE_OVER_QUIET;
 use crate::views::plain;
 use crate::worker::session::View;
 

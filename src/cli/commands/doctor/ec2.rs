@@ -16,9 +16,9 @@ use crate::domain::instance::{ACCEPTS_TAG, Instance};
 use crate::domain::membership::StaleEntry;
 use crate::domain::words::count;
 use crate::ec2::Ec2Fleet;
+use crate::lifecycle::observed::{Survey, SurveyedMember};
+use crate::plan::refusing_tool;
 use crate::ports::{CallClass, Fleet};
-use crate::update::observed::{Survey, SurveyedMember};
-use crate::update::plan::refusing_tool;
 use crate::worker::{ClusterHandle, instance_at, survey_with_stale_entries};
 
 const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints, with any options that you used before";

@@ -10,8 +10,8 @@ use crate::app::unfinished::{recover_command, superseded_update, unfinished_upda
 use crate::cli::wire;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
+use crate::event::PlannedMember;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::PlannedMember;
 
 /// The time limit for reading a cluster's update. It is reached if the event store is unreachable too.
 const TIMEOUT: Duration = Duration::from_secs(10);

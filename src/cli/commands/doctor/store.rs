@@ -49,20 +49,20 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
         findings.fail("connection", error, "correct the [store] section");
         Reported
     };
-    let log = wire::store(&config, "esdb-rollout doctor").map_err(&mut invalid)?;
-    let store_config = wire::store_config(&config, "").map_err(invalid)?;
+    let log = wire::store(config, "esdb-rollout doctor").map_err(&mut invalid)?;
+    let store_config = wire::store_config(config, "").map_err(invalid)?;
     check_store_voters(&store_config, findings).await?;
 
     // The checks below report a failed read.
-    if let Ok(Some(write)) = to_store(&log, &candidates(&config, &Adapters)).await {
-        findings.note(FIRST_WRITE, write.notice(&config));
+    if let Ok(Some(write)) = to_store(&log, &candidates(config, &Adapters)).await {
+        findings.note(FIRST_WRITE, write.notice(config));
     }
     note_shared_store(config, &log, findings).await;
 
     let position = match checkpoint(&log).await {
         Ok((_, position)) => position,
         Err(ReadError::Denied { .. }) => {
-            check_permissions(&config, user, &log, findings).await;
+            check_permissions(config, user, &log, findings).await;
             findings.warn("initialisation", "not checked: the checkpoint is unreadable", "fix the permissions first");
             return Err(Reported);
         }
@@ -71,8 +71,8 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
             return Err(Reported);
         }
     };
-    check_permissions(&config, user, &log, findings).await;
-    check_writers(&config, &log, findings).await;
+    check_permissions(config, user, &log, findings).await;
+    check_writers(config, &log, findings).await;
     match (position, config.standing_worker) {
         (Some(_), _) => findings.ok("initialisation", "the event store is initialised"),
         (None, false) => findings.ok_with_summary(
@@ -81,7 +81,7 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
             "left to the first `apply`",
         ),
         (None, true) => {
-            let fix = user.map_or("esdb-rollout init".to_owned(), |user| init_command(user, &config));
+            let fix = user.map_or("esdb-rollout init".to_owned(), |user| init_command(user, config));
             findings.fail("initialisation", "the event store is not initialised", fix);
         }
     }
@@ -102,7 +102,7 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
 async fn note_shared_store(config: &Config, log: &EventStoreLog, findings: &mut Findings) {
     if config.clusters.len() > 1
         && let Some(members) = log.membership().await
-        && let Some(cluster) = cluster_of(&members, &candidates(&config, &Adapters)).await
+        && let Some(cluster) = cluster_of(&members, &candidates(config, &Adapters)).await
     {
         let detail = format!(
             "the event store is cluster {cluster}, so the updates of the other clusters depend on it. A freeze or an \

@@ -27,8 +27,8 @@ pub(crate) async fn freeze_and_compare(
     log: &EventStoreLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let cluster = cluster_or_only(args.cluster.as_deref(), &config)?;
-    let result = freeze(args, &config, log, clock).await;
+    let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
+    let result = freeze(args, config, log, clock).await;
 
     let (aws, node) = tokio::join!(tokio::time::timeout(AWS_TIMEOUT, aws_time(&cluster, config)), log.node_time());
     match ClockOffset::of(clock.wall(), aws.ok().flatten(), node) {

@@ -18,7 +18,7 @@ use crate::config::Config;
 use crate::domain::ids::{NodeName, WorkerName};
 use crate::esdb::{EventStoreLog, HttpAdmin};
 use crate::ports::{Clock, ClusterAdmin, SystemClock};
-use crate::rehearsal::{Aside, Asides, Look, Options, Reading, RehearsalProgress, Stage, WORKER};
+use crate::rehearsal::{Aside, Asides, Options, Reading, RehearsalProgress, Stage, WORKER};
 use crate::serve::{self, Sights};
 use crate::views::screen::Form;
 use crate::views::short_seconds;
@@ -43,39 +43,40 @@ impl RehearsalDisplay {
         Self { form, prints_history, shown: 0, asides, killed: None, write_error: None }
     }
 
-    pub fn show(&mut self, progress: RehearsalProgress<'_>, reading: &Reading, options: &Options) {
+    pub fn show(&mut self, progress: RehearsalProgress<'_>, options: &Options) {
         match (progress, self.form) {
             (RehearsalProgress::Ready(stage), form) => {
                 note_screen(&screens::opening(form, stage, options, page(stage)))
             }
-            (RehearsalProgress::Looked(snapshot), _) => self.show_snapshot(&snapshot, reading),
-            (RehearsalProgress::WorkerKilled, Form::Full) => note("killed the worker and started another"),
-            (RehearsalProgress::WorkerKilled, Form::Short) => {
-                note(&screens::kill_message(reading.tracked.history.update()));
-                let holder = reading.tracked.state().holder.as_ref();
+            (RehearsalProgress::Polled(reading), _) => self.show_reading(reading),
+            (RehearsalProgress::WorkerKilled(_), Form::Full) => note("killed the worker and started another"),
+            (RehearsalProgress::WorkerKilled(tracked), Form::Short) => {
+                note(&screens::kill_message(tracked.history.update()));
+                let holder = tracked.state().holder.as_ref();
                 self.killed = holder.map(|holder| (holder.worker.clone(), SystemClock::start().wall()));
             }
         }
     }
 
-    fn show_snapshot(&mut self, snapshot: &Look<'_>, reading: &Reading) {
-        for recorded in snapshot.history.iter().skip(self.shown) {
+    fn show_reading(&mut self, reading: Reading<'_>) {
+        let history = &reading.tracked.history;
+        for recorded in history.recorded().iter().skip(self.shown) {
             self.print_side_events(recorded.at);
-            self.print_line(&Line::in_history(recorded, &reading.tracked.history).to_string());
+            self.print_line(&Line::in_history(recorded, history).to_string());
         }
-        self.shown = snapshot.history.len();
+        self.shown = history.recorded().len();
 
-        if let Some(holder) = &snapshot.state.holder
+        if let Some(holder) = &reading.tracked.state().holder
             && let Some((killed_worker, killed_at)) = &self.killed
             && *killed_worker != holder.worker
         {
-            let gap = short_seconds(snapshot.at.duration_since(*killed_at).as_secs_f64());
+            let gap = short_seconds(reading.at.duration_since(*killed_at).as_secs_f64());
             note(&format!("The other worker continued after {gap}."));
             self.killed = None;
         }
 
         if stderr().is_terminal() {
-            console::draw_live(terminal::fit_screen(&screens::live(snapshot, reading), &stderr()));
+            console::draw_live(terminal::fit_screen(&screens::live(reading), &stderr()));
         }
     }
 

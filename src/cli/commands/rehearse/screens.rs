@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use crate::aggregate::Update;
 use crate::cli::output::display::{live_screen, silence_line};
 use crate::exit::Exit;
-use crate::rehearsal::{Look, Options, Reading, Report, Stage, Wishes, Writes, first_answer_timeout};
-use crate::update::limits::FIRST_ANSWER_TIMEOUT;
+use crate::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
+use crate::rehearsal::{Options, Reading, Report, SimOptions, Stage, Writes, first_answer_timeout};
+use crate::update::Update;
 use crate::views::frame::Steps;
 use crate::views::screen::{Form, Screen};
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 
 /// A leader election makes the event store unreadable for less than this.
 const MIN_OUTAGE: Duration = Duration::from_secs(5);
@@ -29,13 +29,13 @@ pub(super) fn opening(form: Form, stage: &Stage, options: &Options, link: anyhow
     let size = stage.addresses.len();
     let title = format!("Rehearsal on a simulated {size}-node cluster, under constant writes. No AWS is used.");
     let mut screen = Screen::of_lines([title, page]);
-    screen.push_all(options.wishes.fault_lines());
+    screen.push_all(options.sim_options.fault_lines());
     screen.push("");
     screen
 }
 
 fn startup_message(stage: &Stage, options: &Options) -> String {
-    let Wishes { seed, speed, voters, replicas, faults, .. } = &options.wishes;
+    let SimOptions { seed, speed, voters, replicas, faults, .. } = &options.sim_options;
     let addresses: Vec<String> = stage.addresses.iter().map(ToString::to_string).collect();
     let faults = if faults.is_empty() { String::new() } else { format!(", faults {}", faults.join(", ")) };
     let timeout = first_answer_timeout(*speed);
@@ -65,20 +65,16 @@ pub(super) fn kill_message(update: &Update) -> String {
 }
 
 /// The live lines of `apply`, and the writes so far.
-pub(super) fn live(snapshot: &Look<'_>, Reading { tracked, outage }: &Reading) -> Screen {
-    let status = Account::in_history(tracked.update, &tracked.history, &Heard::default(), snapshot.at);
-    let silence = (*outage >= MIN_OUTAGE).then(|| silence_line(tracked, *outage, snapshot.at));
-    let mut screen = live_screen(&status.without_remedies(tracked.history.update()), silence, snapshot.at);
-    screen.push(format!(
-        "writes: {} acknowledged; {}",
-        snapshot.writes.acknowledged,
-        longest_wait(snapshot.writes.longest_gap)
-    ));
+pub(super) fn live(Reading { tracked, outage, writes, at }: Reading<'_>) -> Screen {
+    let status = UpdateStatus::in_history(tracked.update, &tracked.history, &LiveObservations::default(), at);
+    let silence = (outage >= MIN_OUTAGE).then(|| silence_line(tracked, outage, at));
+    let mut screen = live_screen(&status.without_remedies(tracked.history.update()), silence, at);
+    screen.push(format!("writes: {} acknowledged; {}", writes.acknowledged, longest_wait(writes.longest_gap)));
     screen
 }
 
 /// The result of `apply`, the report's remarks, and the evidence on the writes.
-pub(super) fn result(status: &Account, report: &Report) -> Screen {
+pub(super) fn result(status: &UpdateStatus, report: &Report) -> Screen {
     // Their lines in the frame end with remedies.
     let mut shown = status.clone();
     shown.progress.reasons.clear();

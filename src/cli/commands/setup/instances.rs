@@ -15,9 +15,9 @@ use crate::domain::environment::UNTRUSTED_CERTIFICATE;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::membership::StaleEntry;
 use crate::domain::reason;
+use crate::event::Reason;
+use crate::lifecycle::observed::{Survey, SurveyedMember};
 use crate::ports::{CallClass, Fleet, FleetError};
-use crate::update::event::Reason;
-use crate::update::observed::{Survey, SurveyedMember};
 use crate::views::plain;
 use crate::worker::{Neighbours, survey_with_stale_entries};
 

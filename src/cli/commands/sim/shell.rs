@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::cli::output::print::{note, note_screen};
 use crate::config::DEFAULT_FILE;
 use crate::exit::Exit;
-use crate::rehearsal::{ACCESS_KEY_ID, REGION, SECRET_ACCESS_KEY, Stage, Wishes};
+use crate::rehearsal::{ACCESS_KEY_ID, REGION, SECRET_ACCESS_KEY, SimOptions, Stage};
 use crate::views::quoted;
 use crate::views::screen::Screen;
 
@@ -50,7 +50,7 @@ const HANGUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Runs the shell until it exits or `stop` completes. `user` applies only with TLS.
 pub(super) async fn run(
     stage: &Stage,
-    wishes: &Wishes,
+    sim_options: &SimOptions,
     user: &str,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<Exit> {
@@ -58,7 +58,7 @@ pub(super) async fn run(
         tempfile::Builder::new().prefix("esdb-rollout-").permissions(fs::Permissions::from_mode(0o700)).tempdir();
     let home = home.context("cannot create the shell's directory; check TMPDIR")?;
     let mut bash = prepare(home.path(), stage.ec2_url()).context("cannot prepare the shell's directory")?;
-    note_screen(&greeting(stage, wishes, user)?);
+    note_screen(&greeting(stage, sim_options, user)?);
 
     let mut shell = bash.spawn().context("--shell needs `bash` on the PATH, and cannot start it")?;
     let exit = tokio::select! {
@@ -122,12 +122,14 @@ fn is_inherited(name: &OsStr) -> bool {
     name.to_str().is_some_and(|name| INHERITED.contains(&name) || name.starts_with("LC_"))
 }
 
-fn greeting(stage: &Stage, wishes: &Wishes, user: &str) -> anyhow::Result<Screen> {
+fn greeting(stage: &Stage, sim_options: &SimOptions, user: &str) -> anyhow::Result<Screen> {
     let first = stage.addresses.first().context("the simulator has no node")?;
     let size = stage.addresses.len();
-    let mut screen =
-        Screen::of_lines([format!("A simulated {size}-node cluster is running at {first} (seed {}).", wishes.seed)]);
-    screen.push_all(wishes.fault_lines());
+    let mut screen = Screen::of_lines([format!(
+        "A simulated {size}-node cluster is running at {first} (seed {}).",
+        sim_options.seed
+    )]);
+    screen.push_all(sim_options.fault_lines());
     screen.push("This shell is in a temporary directory, and its AWS is simulated too.");
     screen.push("`exit` stops everything, and removes that directory.");
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::aggregate::History;
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, concurrently};
 use crate::app::unfinished::latest_planned_update;
@@ -16,12 +15,13 @@ use crate::cli::output::print::{form, note, print, print_screen};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::window::date;
 use crate::ports::EventLog;
-use crate::update::window::date;
+use crate::update::History;
 use crate::views::plain;
 use crate::views::screen::{Form, Screen, Text};
 use crate::views::status::Status;
-use crate::views::trouble::Account;
+use crate::views::trouble::UpdateStatus;
 use crate::worker::{Freeze, frozen};
 
 const UNKNOWN: &str = "unknown";
@@ -32,7 +32,7 @@ struct ClusterRow<'a> {
     status: Status,
     freeze: Result<Option<Freeze>, String>,
     /// The active update, or else the latest.
-    update: Result<Option<Account>, String>,
+    update: Result<Option<UpdateStatus>, String>,
 }
 
 impl ClusterRow<'_> {
@@ -52,7 +52,7 @@ impl ClusterRow<'_> {
     }
 }
 
-fn update_cell(account: &Account) -> Text {
+fn update_cell(account: &UpdateStatus) -> Text {
     let overview = &account.progress;
     let problem = match account.own_problem() {
         Some(_) if form() == Form::Short && account.requested_gate().is_some() => ", needs approval".into(),

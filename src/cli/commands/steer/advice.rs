@@ -10,7 +10,7 @@ use crate::cli::queries::heard::of_worker;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::views::screen::Form;
-use crate::views::trouble::{Account, Heard};
+use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::views::{plain, steps};
 
 /// At a keyboard, an offer to run the update replaces it.
@@ -43,7 +43,7 @@ impl Advice {
     }
 
     /// What to do about a command that no worker has read.
-    pub(super) fn for_unread_command(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Self {
+    pub(super) fn for_unread_command(tracked: &Tracked, heard: &LiveObservations, clock: &dyn Clock) -> Self {
         match Self::without_its_worker(tracked, heard, clock) {
             Some(advice) => advice,
             None if heard.is_foreground() => Self::of_steps(if_killed(tracked, clock)),
@@ -54,7 +54,7 @@ impl Advice {
     }
 
     /// What an update waits for, if that is an operator.
-    pub(super) fn for_an_operator(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Self {
+    pub(super) fn for_an_operator(tracked: &Tracked, heard: &LiveObservations, clock: &dyn Clock) -> Self {
         let account = tracked.account(heard, clock);
         let is_brief = form() == Form::Short && tracked.state().parked.is_none();
         let findings = match &account.progress.waiting {
@@ -70,7 +70,7 @@ impl Advice {
     }
 
     /// What to do if the lease holder is dead or has exited. The nodes are not polled, so a stopped one may have returned.
-    fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<Self> {
+    fn without_its_worker(tracked: &Tracked, heard: &LiveObservations, clock: &dyn Clock) -> Option<Self> {
         let account = tracked.account(heard, clock);
 
         let mut steps = Vec::new();
@@ -108,12 +108,12 @@ impl fmt::Display for Advice {
     }
 }
 
-fn step_lines(account: &Account) -> Vec<String> {
+fn step_lines(account: &UpdateStatus) -> Vec<String> {
     at_keyboard(account).step_lines()
 }
 
 fn if_killed(tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {
-    let account = at_keyboard(&tracked.account(&Heard::default().after_exit(), clock));
+    let account = at_keyboard(&tracked.account(&LiveObservations::default().after_exit(), clock));
     let mut lines = vec!["If the `apply` that runs the update has been killed:".to_owned()];
     lines.extend(steps::lines(&account.status.steps));
     lines

@@ -6,7 +6,6 @@ use clap::Args;
 
 use super::advice::Advice;
 use super::{await_effect, headline, offer_help, print_revision, send};
-use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Refusal, Verb};
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::follow_up::{Resolved, Unresolved, prepare};
@@ -25,15 +24,16 @@ use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::{has_only_apply, of_worker};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::Event;
+use crate::event::window::closed;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Event;
-use crate::update::window::closed;
+use crate::update::follow_up::{FollowUp, Instruction, Meaning, Refusal, Verb};
 use crate::views::operation::{change_noun, preposition};
 use crate::views::plain;
 use crate::views::plan::not_yet;
 use crate::views::screen::{Form, Screen, Text};
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 
 /// The text after the options in the help of `retry`.
 const RETRY_HELP: &str = concat!(
@@ -333,7 +333,7 @@ async fn continue_update(
         ignore_broken_pipe(print(&update.to_string()))?;
     }
 
-    let headline = plain(&existing.account(&Heard::default(), clock).progress.headline());
+    let headline = plain(&existing.account(&LiveObservations::default(), clock).progress.headline());
     if let Some(resume) = resume {
         if form() == Form::Full {
             note(&format!("update {update} does that already, so it is resumed\n{headline}"));

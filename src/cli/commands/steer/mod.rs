@@ -15,7 +15,6 @@ use std::time::Duration;
 use clap::Args;
 
 use self::advice::Advice;
-use crate::aggregate::Update;
 use crate::app::append::{already_ended, append_command, review_failures};
 use crate::app::failure::Failure;
 use crate::app::follow_up::irreversibility_notice;
@@ -29,14 +28,15 @@ use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
 use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
+use crate::event::*;
 use crate::exit::Exit;
+use crate::lifecycle::state::{Body, State, Step};
+use crate::lifecycle::steps::expected_refusal;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::*;
-use crate::update::lifecycle::expected_refusal;
-use crate::update::state::{Body, State, Step};
+use crate::update::Update;
 use crate::views::plain;
 use crate::views::screen::Form;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::views::update_state::UpdateState;
 use crate::views::why::{held_by_a_person, when_cancelled};
 use crate::worker::FailuresReviewed;
@@ -194,7 +194,7 @@ async fn report_cancellation(update: UpdateId, command: &Event, log: &dyn EventL
     let tracked = Tracked::read(log, clock, update).await;
     let effect = match &tracked {
         Ok(tracked) if tracked.state().holder.is_none() => "no worker had picked up the request, so it will never run",
-        Ok(tracked) if tracked.state().in_hand.is_none() => "no further node is updated",
+        Ok(tracked) if tracked.state().current.is_none() => "no further node is updated",
         Ok(tracked) => &format!("the update ends {}", when_cancelled(tracked.history.update())),
         Err(_) => "the update ends once its current node is back",
     };
@@ -332,7 +332,7 @@ fn report_unread(
     tracked: &Tracked,
     revision: Revision,
     command: &Event,
-    heard: &Heard,
+    heard: &LiveObservations,
     clock: &dyn Clock,
 ) -> Result<Advice, Failure> {
     let state = tracked.state();
@@ -374,7 +374,7 @@ fn report_unread(
 }
 
 /// Whether the lease holder was an `apply` that has exited or is dead.
-fn is_apply_gone(heard: &Heard) -> bool {
+fn is_apply_gone(heard: &LiveObservations) -> bool {
     heard.is_foreground() && heard.silent.is_some()
 }
 
@@ -390,7 +390,7 @@ fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool 
 fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
     let state = folded.state();
     let operation = &folded.spec().operation;
-    let is_node_started = state.in_hand.as_ref().is_some_and(|current| current.step == Step::Started);
+    let is_node_started = state.current.as_ref().is_some_and(|current| current.step == Step::Started);
     let pausing = for_a_pipe("pausing: ");
 
     match command {
@@ -482,8 +482,8 @@ mod tests {
 
     use super::*;
     use crate::domain::ids::ClusterName;
+    use crate::event::Run;
     use crate::ports::{Expected, NewEvent};
-    use crate::update::task::Run;
     use crate::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms};
 
     /// Every command runs for a minute and succeeds.

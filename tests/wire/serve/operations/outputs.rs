@@ -1,7 +1,7 @@
 //! For each operation and phase, every output reports a voter that was stopped from outside. The page renders the
 //! `notices` of `/api/clusters`.
 
-use esdb_rollout::update::event::PauseRequested;
+use esdb_rollout::event::PauseRequested;
 
 use super::*;
 

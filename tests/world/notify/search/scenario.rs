@@ -2,8 +2,8 @@
 
 use std::ops::Range;
 
+use esdb_rollout::event::{Gate, UpdateRequested};
 use esdb_rollout::sim::world::Random;
-use esdb_rollout::update::event::{Gate, UpdateRequested};
 use esdb_rollout_rig::request;
 
 use crate::notify::link::{Denial, LinkFaults};

@@ -4,10 +4,9 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use super::Definitions;
-use crate::aggregate::*;
 use crate::domain::ids::UpdateId;
 use crate::domain::scavenge::Scavenge;
-use crate::update::task::Run;
+use crate::event::{CanarySpec, Operation, ProbeSpec, Run, Spec};
 
 // The fields that `Spec::take` removes from a request.
 #[derive(JsonSchema)]

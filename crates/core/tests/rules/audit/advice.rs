@@ -1,7 +1,7 @@
 //! Tests that the text of a park, a failure or a refusal names the real cause, and gives only advice that applies.
 
-use esdb_rollout_core::update::action::{Again, CallOutcome};
-use esdb_rollout_core::update::lifecycle::expected_refusal;
+use esdb_rollout_core::lifecycle::action::{Again, CallOutcome};
+use esdb_rollout_core::lifecycle::steps::expected_refusal;
 
 use super::decisions::{Fact, selected};
 use super::later::*;

@@ -1,7 +1,7 @@
 //! Tests the decisions from the start of a node's instance until the node's outcome.
 
-use esdb_rollout_core::update::lifecycle::serves_unheard;
-use esdb_rollout_core::update::limits::{LASTING, PERSON_AFTER};
+use esdb_rollout_core::lifecycle::limits::{LASTING, PERSON_AFTER};
+use esdb_rollout_core::lifecycle::steps::serves_unheard;
 
 use super::decisions::{Fact, done_of};
 use super::later::*;

@@ -1,10 +1,10 @@
 //! Tests of what keeps a member of an Auto Scaling group up, and of when the group is resumed.
 
-use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs, RecoverySuspension, SuspensionPermit};
 use esdb_rollout_core::domain::auto_scaling::{Group, ProcessNames, REPLACING_PROCESSES, REQUIRED_PROCESSES};
-use esdb_rollout_core::update::action::CallOutcome;
-use esdb_rollout_core::update::limits::ACT_WINDOW;
-use esdb_rollout_core::update::observed::SurveyedMember;
+use esdb_rollout_core::lifecycle::action::CallOutcome;
+use esdb_rollout_core::lifecycle::limits::ACT_WINDOW;
+use esdb_rollout_core::lifecycle::observed::SurveyedMember;
+use esdb_rollout_core::update::{Decision, GroupWatch, Inputs, RecoverySuspension, SuspensionPermit};
 
 use super::case::{Case, GROUP, outline};
 use super::decisions::{Fact, selected};
@@ -64,8 +64,7 @@ fn fail_the_read(case: &mut Case, sent: Moment) {
 
 /// Notes a suspension without the event store, for a lift from before the latest event. It has no outcome in flight.
 fn suspend_without_an_intent(case: &mut Case, outcome: Option<CallOutcome>) {
-    let mut resumed = Group::default();
-    resumed.name = GROUP.into();
+    let resumed = Group { name: GROUP.into(), ..Group::default() };
 
     let call = RecoverySuspension {
         found: (ago(2), resumed),
@@ -270,8 +269,7 @@ fn a_recovery_suspension_needs_a_recent_read_of_an_unprotected_group() {
     assert!(permit.processes(&resumed, ago(ACT_WINDOW.as_secs()), NOW).is_some());
     assert!(permit.processes(&resumed, ago(ACT_WINDOW.as_secs() + 1), NOW).is_none(), "the read is too old");
 
-    let mut protected = Group::default();
-    protected.suspended = REQUIRED_PROCESSES.map(str::to_owned).into();
+    let protected = Group { suspended: REQUIRED_PROCESSES.map(str::to_owned).into(), ..Group::default() };
     assert!(permit.processes(&protected, NOW, NOW).is_none(), "the group already protects its members");
 }
 

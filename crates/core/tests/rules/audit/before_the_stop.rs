@@ -1,6 +1,6 @@
 //! Tests the decisions about a selected node that is still in service.
 
-use esdb_rollout_core::update::action::CallOutcome;
+use esdb_rollout_core::lifecycle::action::CallOutcome;
 
 use super::canary::with_baseline;
 use super::case::Case;

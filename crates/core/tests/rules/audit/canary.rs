@@ -1,8 +1,8 @@
 //! Tests of a canary's selection, its elections, the priorities that they change, and its verdict.
 
-use esdb_rollout_core::aggregate::{CommandReport, Decision, EffectReport, ProbeStatus};
-use esdb_rollout_core::update::action::{Again, CallOutcome};
-use esdb_rollout_core::update::event::{GateName, Hook};
+use esdb_rollout_core::event::{GateName, Hook};
+use esdb_rollout_core::lifecycle::action::{Again, CallOutcome};
+use esdb_rollout_core::update::{CommandReport, Decision, EffectReport, ProbeStatus};
 
 use super::case::{Case, entry_outline, outline};
 use super::decisions::{Fact, done_of, in_doubt};

@@ -1,15 +1,15 @@
 //! A fixture for tests of `Update::decide`: events and observations in, the next decision out.
 
-use esdb_rollout_core::aggregate::{AcceptedCalls, CommandReport, Decision, Inputs, ResolvedSpec, Signals, Update};
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::auto_scaling::{Group, REPLACING_PROCESSES};
 use esdb_rollout_core::domain::environment::Environment;
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::quorum::Voters;
+use esdb_rollout_core::event::{Hook, Run};
+use esdb_rollout_core::lifecycle::observed::Survey;
+use esdb_rollout_core::plan::ResolvedSpec;
 use esdb_rollout_core::ports::StoredEvent;
-use esdb_rollout_core::update::event::Hook;
-use esdb_rollout_core::update::observed::Survey;
-use esdb_rollout_core::update::task::Run;
+use esdb_rollout_core::update::{AcceptedCalls, CommandReport, Decision, Inputs, Signals, Update};
 
 use super::decisions::{Fact, done_of};
 use super::*;
@@ -50,8 +50,7 @@ impl Case {
             missing: vec![],
         };
 
-        let mut signals = Signals::default();
-        signals.freeze = Some(Ok(None));
+        let mut signals = Signals { freeze: Some(Ok(None)), ..Signals::default() };
         (0..3).for_each(|n| signals.peer_calls.observe_metrics(name(n), NOW, AcceptedCalls::AtLeastOne));
 
         let mut case =
@@ -73,7 +72,7 @@ impl Case {
         self.signals.attempts.appended(revision, ago(1));
         self.signals.attempts.acknowledged(revision);
         self.scenario.intent =
-            Some(IntentInHand { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called: None });
+            Some(CurrentIntent { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called: None });
         revision
     }
 
@@ -103,8 +102,7 @@ impl Case {
     }
 
     pub(super) fn fail_the_health_check(&mut self) {
-        let mut report = CommandReport::default();
-        report.failure = Some("exit code 1".into());
+        let report = CommandReport { failure: Some("exit code 1".into()), ..CommandReport::default() };
         self.configure(Hook::WhileOut, "alarm");
         self.signals.health.observe(NOW, name(0), &report);
     }
@@ -116,9 +114,11 @@ impl Case {
 
     /// Reports that the nodes are in an Auto Scaling group whose members are healthy.
     pub(super) fn report_group(&mut self, suspended: &[&str]) {
-        let mut group = Group::default();
-        group.name = GROUP.into();
-        group.suspended = suspended.iter().map(|process| process.to_string()).collect();
+        let group = Group {
+            name: GROUP.into(),
+            suspended: suspended.iter().map(|process| process.to_string()).collect(),
+            ..Group::default()
+        };
         self.signals.groups.observe(GROUP, NOW, Ok(group));
         self.signals.groups.observe_health(GROUP, NOW, vec![]);
         self.is_in_group = true;

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use std::rc::Rc;
 use std::thread;
 
-use esdb_rollout_core::update::action::{Again, CallOutcome};
-use esdb_rollout_core::update::event::{StepDelayed, UpdateParked};
-use esdb_rollout_core::update::observed::FleetTrouble;
+use esdb_rollout_core::event::{StepDelayed, UpdateParked};
+use esdb_rollout_core::lifecycle::action::{Again, CallOutcome};
+use esdb_rollout_core::lifecycle::observed::FleetTrouble;
 
 use super::*;
 use crate::golden::golden;
@@ -175,7 +175,7 @@ impl Situation {
                 intent: intent.as_ref(),
                 fleet_trouble: (self.reported == Ec2Report::Unavailable).then_some(&trouble),
                 took_over_at: self.took_over.then_some(since),
-                ticket_called: self.recovery_started.then_some(since),
+                recovery_start_called: self.recovery_started.then_some(since),
                 wall: jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(100),
                 ..observed.clone()
             };
@@ -193,15 +193,15 @@ impl Situation {
     }
 
     /// What this worker knows of the latest intent, which was sent at `since`.
-    fn intent(&self, since: Moment) -> Option<IntentInHand> {
+    fn intent(&self, since: Moment) -> Option<CurrentIntent> {
         let revision = self.scenario.intent.as_ref().unwrap().revision;
-        let sent = IntentInHand { revision, first_sent: since, acknowledged: None, called: None };
+        let sent = CurrentIntent { revision, first_sent: since, acknowledged: None, called: None };
         match &self.call_status {
             CallStatus::ReadBack => None,
             CallStatus::Unacknowledged => Some(sent),
-            CallStatus::Announced => Some(IntentInHand { acknowledged: Some(since), ..sent }),
+            CallStatus::Announced => Some(CurrentIntent { acknowledged: Some(since), ..sent }),
             CallStatus::Made(outcome) => {
-                Some(IntentInHand { acknowledged: Some(since), called: Some((since, outcome.clone())), ..sent })
+                Some(CurrentIntent { acknowledged: Some(since), called: Some((since, outcome.clone())), ..sent })
             }
         }
     }
@@ -338,7 +338,7 @@ fn delay_or_park(next: &Proposal) -> Option<Event> {
 fn outline(next: &Proposal) -> String {
     match next {
         Proposal::Act(Action { call, warrant: Warrant::Intent(_), .. }) => call.to_string(),
-        Proposal::Act(Action { call, warrant: Warrant::ReturnTicket(_), .. }) => format!("{call} as a recovery start"),
+        Proposal::Act(Action { call, warrant: Warrant::RecoveryStart(_), .. }) => format!("{call} as a recovery start"),
         Proposal::Record(facts) => facts.iter().map(event_outline).collect::<Vec<_>>().join(" + "),
         Proposal::Wait(w) | Proposal::TaskRuns(w) | Proposal::Halted(_, w) | Proposal::CanaryDue(w) => {
             // Omit durations, which change every second.

@@ -1,8 +1,8 @@
 //! Tests of `Update::audit`. Each takes a decision that was safe, and changes the facts before its execution.
 
-use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs, SideEffect};
 use esdb_rollout_core::domain::auto_scaling::{Group, GroupMember, ProcessNames, REQUIRED_PROCESSES};
-use esdb_rollout_core::update::event::Hook;
+use esdb_rollout_core::event::Hook;
+use esdb_rollout_core::update::{Decision, GroupWatch, Inputs, SideEffect};
 
 use super::auto_scaling::{about_to_reboot, about_to_resume, about_to_stop, resume_intent};
 use super::canary::{resignation_intent, with_baseline};
@@ -78,9 +78,11 @@ fn a_stop_needs_a_read_after_its_intent_that_shows_the_group_suspended() {
         (&["HealthCheck"][..], NOW, false),
         (&["ReplaceUnhealthy"][..], NOW, false),
     ] {
-        let mut group = Group::default();
-        group.suspended = suspended.iter().map(|process| process.to_string()).collect();
-        group.members = vec![GroupMember::new(id(0), "InService", true)];
+        let group = Group {
+            suspended: suspended.iter().map(|process| process.to_string()).collect(),
+            members: vec![GroupMember::new(id(0), "InService", true)],
+            ..Group::default()
+        };
         case.signals.groups = GroupWatch::default();
         case.signals.groups.observe(GROUP, sent, Ok(group));
 
@@ -95,8 +97,7 @@ fn a_reboot_needs_a_suspended_group_unless_the_instance_has_left_it() {
     let reboot = safe_decision(&mut case, "reboot i-0");
 
     for (member, expected) in [(0, vec!["S6"]), (2, vec![])] {
-        let mut resumed = Group::default();
-        resumed.members = vec![GroupMember::new(id(member), "InService", true)];
+        let resumed = Group { members: vec![GroupMember::new(id(member), "InService", true)], ..Group::default() };
         case.signals.groups.observe(GROUP, NOW, Ok(resumed));
 
         assert_eq!(violated_rules(&mut case, &reboot), expected, "the resumed group has only {}", id(member));

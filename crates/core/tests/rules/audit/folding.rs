@@ -1,7 +1,5 @@
 //! Tests of folded state that the next decision does not reveal.
 
-use esdb_rollout_core::update::lifecycle::verdict_word;
-
 use super::decisions::{Fact, done, done_of, in_doubt, selected};
 use super::*;
 
@@ -54,7 +52,7 @@ fn the_node_timeout_is_suspended_while_waiting_for_an_operator_or_a_window() {
 
         // The node was selected 300 s ago. The wait of 100 s moves that time forward.
         let state = fold(&history);
-        assert_eq!(state.in_hand.unwrap().selected_seen, ago(200), "{start:?}");
+        assert_eq!(state.current.unwrap().selected_seen, ago(200), "{start:?}");
         assert_eq!(state.broken, None, "{start:?}");
     }
 }
@@ -138,7 +136,7 @@ fn an_invalid_history_only_lets_a_stopped_node_recover() {
         let continued = after(&and(&invalid, &[next]));
 
         assert!(state.broken.is_some());
-        assert_eq!(continued.in_hand != state.in_hand, is_applied, "{:?}", continued.in_hand);
+        assert_eq!(continued.current != state.current, is_applied, "{:?}", continued.current);
     }
 }
 
@@ -151,7 +149,7 @@ fn an_externally_set_type_becomes_the_original_type() {
         let changed = json!({ "node": name(2), "what": what, "found": found, "expected": "" });
         let state = after(&and(&done(), &[("ForeignChangeSeen", changed), selected(2)]));
 
-        assert_eq!(state.in_hand.unwrap().old_type, InstanceType::from(original_type), "{what}");
+        assert_eq!(state.current.unwrap().old_type, InstanceType::from(original_type), "{what}");
         assert_eq!(state.broken, None, "{what}");
     }
 }
@@ -211,7 +209,7 @@ fn only_a_permanent_error_counts_as_a_refused_reboot() {
     for (code, refused) in codes {
         let reboot = [("InstanceRebootRequested", json!({})), ("InstanceRebooted", json!({ "code": code }))];
         let state = after(&and(&done_upto("InstanceStarted"), &reboot));
-        assert_eq!(state.in_hand.unwrap().reboot_refused.as_deref(), refused, "{code:?}");
+        assert_eq!(state.current.unwrap().reboot_refused.as_deref(), refused, "{code:?}");
         assert_eq!(state.broken, None, "{code:?}");
     }
 }
@@ -219,6 +217,6 @@ fn only_a_permanent_error_counts_as_a_refused_reboot() {
 #[test]
 fn an_update_that_needs_attention_has_the_verdict_parked() {
     let parked = ("UpdateParked", json!({ "code": "x", "found": "", "remedy": "" }));
-    assert_eq!(verdict_word(&after(&[])), "running");
-    assert_eq!(verdict_word(&after(&[parked])), "parked");
+    assert_eq!(after(&[]).verdict().name(), "running");
+    assert_eq!(after(&[parked]).verdict().name(), "parked");
 }

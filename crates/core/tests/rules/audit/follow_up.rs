@@ -1,7 +1,7 @@
 //! Tests what `retry`, `rollback` and a superseding request do with an earlier update.
 
-use esdb_rollout_core::aggregate::Update;
-use esdb_rollout_core::aggregate::follow_up::{Instruction, Meaning, Recent, RecentUpdate, Refusal, Verb, resolve};
+use esdb_rollout_core::update::Update;
+use esdb_rollout_core::update::follow_up::{Instruction, Meaning, Recent, RecentUpdate, Refusal, Verb, resolve};
 
 use super::case::Case;
 use super::decisions::Fact;

@@ -1,9 +1,9 @@
 //! Tests when a command in the foreground pauses its update or exits.
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::foreground::{
     Decision, Directive, Ending, Goal, HolderHeartbeat, LISTEN_FOR, Members, OwnWorker, Reason, Signals, Wait, decide,
 };
+use esdb_rollout_core::update::History;
 
 use super::case::Case;
 use super::decisions::Fact;
@@ -101,7 +101,7 @@ fn only_a_pause_by_apply_is_replaced_and_only_by_an_operator() {
 
             // The second pause is acknowledged only if it replaces the first.
             if is_acknowledged {
-                let answer = esdb_rollout_core::update::lifecycle::answer_command(update.state()).unwrap();
+                let answer = esdb_rollout_core::lifecycle::steps::answer_command(update.state()).unwrap();
                 assert_eq!(matches!(answer, Event::UpdatePaused(_)), holder == second, "{first}, then {second}");
             }
         }

@@ -1,6 +1,6 @@
 //! Tests which nodes and steps a gate blocks, and which it lets pass.
 
-use esdb_rollout_core::aggregate::{ActiveFreeze, ClusterSizes};
+use esdb_rollout_core::update::{ActiveFreeze, ClusterSizes};
 
 use super::case::Case;
 use super::decisions::selected;

@@ -1,6 +1,6 @@
 //! Tests that a repeated event changes nothing. Other tests use its methods of [`Case`] for a whole history.
 
-use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::update::History;
 
 use super::auto_scaling::about_to_resume;
 use super::case::Case;

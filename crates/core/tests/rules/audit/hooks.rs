@@ -1,8 +1,8 @@
 //! Tests hooks whose result is lost, and hooks that the worker's configuration lacks.
 
-use esdb_rollout_core::aggregate::{CommandReport, EffectReport};
-use esdb_rollout_core::update::action::CallOutcome;
-use esdb_rollout_core::update::event::{Hook, Outcome};
+use esdb_rollout_core::event::{Hook, Outcome};
+use esdb_rollout_core::lifecycle::action::CallOutcome;
+use esdb_rollout_core::update::{CommandReport, EffectReport};
 
 use super::case::{Case, hook_intent};
 use super::steps::{delayed, parked};

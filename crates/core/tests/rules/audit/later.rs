@@ -2,8 +2,8 @@
 
 use esdb_rollout_core::domain::cluster::ReplicaSubscription;
 use esdb_rollout_core::domain::disk::Disk;
-use esdb_rollout_core::update::action::CallOutcome;
-use esdb_rollout_core::update::observed::{FleetTrouble, Survey};
+use esdb_rollout_core::lifecycle::action::CallOutcome;
+use esdb_rollout_core::lifecycle::observed::{FleetTrouble, Survey};
 
 use super::case::Case;
 use super::decisions::{Fact, done_of};
@@ -158,7 +158,10 @@ impl Scenario {
     pub(super) fn with_own_intent(self, outcome: Option<CallOutcome>) -> Self {
         let revision = Revision(self.events.len() as u64 - 1);
         let called = outcome.map(|outcome| (ago(1), Some(outcome)));
-        Self { intent: Some(IntentInHand { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called }), ..self }
+        Self {
+            intent: Some(CurrentIntent { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called }),
+            ..self
+        }
     }
 
     pub(super) fn with_role(mut self, n: usize, state: NodeState) -> Self {
@@ -309,7 +312,7 @@ impl Later {
             let observed = Observed {
                 instances: &self.instances,
                 fleet_trouble: self.fleet_trouble.as_ref(),
-                ticket_called: self.recovery_start,
+                recovery_start_called: self.recovery_start,
                 survey: self.survey.as_ref(),
                 wall: self.wall,
                 ..observed.clone()

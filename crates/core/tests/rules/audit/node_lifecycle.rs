@@ -1,8 +1,8 @@
 //! Tests the node lifecycle's rare decisions, on both sides of the timeout or the cause that each depends on.
 
 use esdb_rollout_core::domain::disk::Disk;
-use esdb_rollout_core::update::action::{Again, CallOutcome};
-use esdb_rollout_core::update::limits::{
+use esdb_rollout_core::lifecycle::action::{Again, CallOutcome};
+use esdb_rollout_core::lifecycle::limits::{
     CAPACITY_COOLS, DELAY_CALLS_AFTER, LASTING, NODE_CALL_TIMEOUT, PERSON_AFTER, START_RETRY_MAX,
 };
 
@@ -163,7 +163,6 @@ fn a_refused_stop_for_a_rollback_parks_and_is_retried_after_a_backoff() {
     assert_eq!(next_after(&scenario, START_RETRY_MAX.as_secs()), "InstanceStopRequested");
 }
 
-/// The released `react` has no count of the restarts, and estimates it.
 #[test]
 fn each_restart_for_a_rollback_tries_the_type_change_again_until_it_has_failed_twice() {
     let stopped = until(0, "InstanceStopped").pop().unwrap();
@@ -193,7 +192,7 @@ fn an_expired_stop_for_a_rollback_is_not_retried_if_the_node_has_caught_up() {
     let mut scenario = unresponsive_and_cancelled();
     append(&mut scenario, 0, &[stop_intent(2, &["a.old"])]);
     let revision = Revision(scenario.events.len() as u64 - 1);
-    scenario.intent = Some(IntentInHand { revision, first_sent: ago(60), acknowledged: Some(ago(60)), called: None });
+    scenario.intent = Some(CurrentIntent { revision, first_sent: ago(60), acknowledged: Some(ago(60)), called: None });
     assert_eq!(next_after(&scenario, 60), "InstanceStopRequested");
 
     scenario.silent.clear();
@@ -347,7 +346,7 @@ fn a_node_without_a_fallback_type_is_not_selected_soon_after_a_lack_of_capacity(
 fn an_expired_stop_is_not_retried_while_most_voters_report_the_node_as_the_leader() {
     let mut scenario = after(0, &[selected(0), stop_intent(1, &["a.new", "a.old"])]);
     scenario.intent =
-        Some(IntentInHand { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None });
+        Some(CurrentIntent { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None });
 
     let next_with_stale_views = |voters: &[usize]| next_after(&scenario.clone().called_leader_by(voters), 6);
     assert_eq!(next_with_stale_views(&[2, 3, 4]), "wait calledLeader");
@@ -377,7 +376,7 @@ fn a_denied_removal_of_the_tag_is_recorded_even_if_ec2_does_not_describe_the_ins
         let mut scenario = Scenario { fence: true, instance_type: "a.new", ..after(0, &facts) };
         let revision = Revision(scenario.events.len() as u64 - 1);
         let called = Some((ago(1), outcome));
-        scenario.intent = Some(IntentInHand { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called });
+        scenario.intent = Some(CurrentIntent { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called });
 
         let mut later = Later::new(&scenario, 1);
         later.instances.remove(&id(0));

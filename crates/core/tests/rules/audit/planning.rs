@@ -1,14 +1,14 @@
 //! Tests of planning, and of the preflight checks that are repeated during an update.
 
-use esdb_rollout_core::aggregate::{Inputs, Operation, ResolvedSpec, Spec};
 use esdb_rollout_core::domain::inspection::{Attributes, Unanswered};
 use esdb_rollout_core::domain::survey_details::SurveyDetails;
+use esdb_rollout_core::event::{CheckOutcome, Operation, Spec};
+use esdb_rollout_core::lifecycle::limits::{LASTING, SURVEY_TIMEOUT};
+use esdb_rollout_core::lifecycle::observed::{Survey, SurveyedMember};
+use esdb_rollout_core::lifecycle::steps::held_by_checks;
+use esdb_rollout_core::plan::{Assessment, ResolvedSpec};
 use esdb_rollout_core::ports::CallClass;
-use esdb_rollout_core::update::event::CheckOutcome;
-use esdb_rollout_core::update::lifecycle::held_by_checks;
-use esdb_rollout_core::update::limits::{LASTING, SURVEY_TIMEOUT};
-use esdb_rollout_core::update::observed::{Survey, SurveyedMember};
-use esdb_rollout_core::update::plan::Assessment;
+use esdb_rollout_core::update::Inputs;
 
 use super::case::Case;
 use super::later::*;

@@ -188,9 +188,9 @@ fn stops_and_resignations_report_exactly_their_blockers() {
 
     for (what, n, scenario, stop, resignation) in rows {
         let codes = |blockers: Vec<Blocker>| blockers.iter().map(Blocker::code).collect::<Vec<_>>();
-        scenario.judge(|scene| {
-            assert_eq!(codes(safety::stop_blockers(scene, &name(n))), stop, "the stop: {what}");
-            assert_eq!(codes(safety::resign_blockers(scene, &name(n))), resignation, "the resignation: {what}");
+        scenario.judge(|input| {
+            assert_eq!(codes(safety::stop_blockers(input, &name(n))), stop, "the stop: {what}");
+            assert_eq!(codes(safety::resign_blockers(input, &name(n))), resignation, "the resignation: {what}");
         });
     }
 }
@@ -225,7 +225,7 @@ fn a_recently_restarted_voter_blocks_stopping_the_others() {
 
     for (what, n, scenario, expected) in rows {
         let restart = scenario
-            .judge(|scene| safety::restarted_voters(scene, &name(n)).into_iter().min_by_key(|found| found.runs_for));
+            .judge(|input| safety::restarted_voters(input, &name(n)).into_iter().min_by_key(|found| found.runs_for));
         assert_eq!(restart.map(|restart| (restart.node, restart.runs_for.as_secs())), expected, "{what}");
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! Each case shows the step that one row takes alone, and that a competing row comes before it.
 
-use esdb_rollout_core::aggregate::{ActiveFreeze, ProbeStatus};
 use esdb_rollout_core::domain::auto_scaling::REPLACING_PROCESSES;
 use esdb_rollout_core::domain::environment::CredentialsState;
-use esdb_rollout_core::update::event::{Hook, Reason};
+use esdb_rollout_core::event::{Hook, Reason};
+use esdb_rollout_core::update::{ActiveFreeze, ProbeStatus};
 
 use super::case::{Case, GROUP, hook_intent, suspension_intent};
 use super::decisions::selected;

@@ -1,8 +1,8 @@
 //! Tests when a scavenge run is started, stopped or given up, and how the node's task then ends.
 
-use esdb_rollout_core::aggregate::{EffectReport, ScavengePoll};
-use esdb_rollout_core::update::action::{Again, CallOutcome};
-use esdb_rollout_core::update::event::{Outcome, TaskResult};
+use esdb_rollout_core::event::{Outcome, TaskResult};
+use esdb_rollout_core::lifecycle::action::{Again, CallOutcome};
+use esdb_rollout_core::update::{EffectReport, ScavengePoll};
 
 use super::case::Case;
 use super::decisions::{Fact, done};

@@ -21,7 +21,7 @@ fn second_stop(commands: &[decisions::Fact]) -> Scenario {
 /// A recovery start that refers to the intent at `revision`.
 fn recovery_start(revision: u64) -> Scenario {
     let call = Call::StartInstance { instance: id(0) };
-    let action = Action { node: name(0), call, warrant: Warrant::ReturnTicket(Revision(revision)) };
+    let action = Action { node: name(0), call, warrant: Warrant::RecoveryStart(Revision(revision)) };
     let scenario = valid().then(&[stop_intent(2, &["a.new", "a.old"])]);
     Scenario { action, instance_state: InstanceState::Stopped, appends_fail: Some(60), ..scenario }
 }

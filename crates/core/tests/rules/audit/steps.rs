@@ -1,6 +1,6 @@
 //! Methods of [`Case`] for the age of events, the effects of intents, and the details of the next step.
 
-use esdb_rollout_core::aggregate::{Decision, EffectReport};
+use esdb_rollout_core::update::{Decision, EffectReport};
 
 use super::case::{Case, outline};
 use super::decisions::{Fact, done, selected};

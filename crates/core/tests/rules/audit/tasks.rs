@@ -1,9 +1,9 @@
 //! Tests the outcome of a command or reboot, and the waits that hold it back.
 
-use esdb_rollout_core::aggregate::{Decision, EffectReport};
-use esdb_rollout_core::update::action::{Again, CallOutcome};
-use esdb_rollout_core::update::event::{CommandTerms, Outcome};
-use esdb_rollout_core::update::limits::HOLD_CALLS_AFTER;
+use esdb_rollout_core::event::{CommandTerms, Outcome};
+use esdb_rollout_core::lifecycle::action::{Again, CallOutcome};
+use esdb_rollout_core::lifecycle::limits::HOLD_CALLS_AFTER;
+use esdb_rollout_core::update::{Decision, EffectReport};
 
 use super::case::Case;
 use super::decisions::{Fact, done};

@@ -1,8 +1,8 @@
 //! Tests the decisions from a node's stop intent until its instance runs again.
 
-use esdb_rollout_core::aggregate::RecoveryStart;
 use esdb_rollout_core::domain::instance::HOLD_TAG;
-use esdb_rollout_core::update::limits::{EC2_CALL_TIMEOUT, HELD_MAX};
+use esdb_rollout_core::lifecycle::limits::{EC2_CALL_TIMEOUT, HELD_MAX};
+use esdb_rollout_core::update::RecoveryStart;
 
 use super::decisions::selected;
 use super::later::*;
@@ -50,7 +50,11 @@ fn a_recovery_start_is_neither_repeated_at_once_nor_used_for_a_later_stop() {
         ("the stop itself could not be recorded", unrecorded.later(60), "start i-0"),
         ("a recovery start may be in flight", started_before(timeout - 1), "delay storeAway"),
         ("a recovery start had no effect", started_before(timeout), "start i-0"),
-        ("the node has run since its stop", Scenario { ticket_spent: true, ..leaderless.clone() }.later(60), CHANGE),
+        (
+            "the node has run since its stop",
+            Scenario { recovery_start_spent: true, ..leaderless.clone() }.later(60),
+            CHANGE,
+        ),
     ]);
 }
 

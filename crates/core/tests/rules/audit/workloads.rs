@@ -1,7 +1,7 @@
 //! Tests the record of the projections that a leader's resignation interrupts.
 
-use esdb_rollout_core::aggregate::{WorkloadError, WorkloadList, WorkloadRead};
-use esdb_rollout_core::update::event::{InterruptedWorkloads, WorkloadKind};
+use esdb_rollout_core::event::{InterruptedWorkloads, WorkloadKind};
+use esdb_rollout_core::update::{WorkloadError, WorkloadList, WorkloadRead};
 
 use super::case::Case;
 use super::decisions::{Fact, done, failed, selected};

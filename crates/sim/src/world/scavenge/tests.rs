@@ -41,9 +41,11 @@ fn write_and_delete(w: &mut World, secret: &str, delete: &str) {
 /// Runs a recorded request on node `n` until it has ended, and returns the scavenge's id.
 fn run_scavenge(w: &mut World, n: NodeIx, request: &str) -> String {
     let threshold = request.split_once("threshold=").map(|(_, value)| value);
-    let mut options = Scavenge::default();
-    options.all_chunks = threshold == Some("-1");
-    options.threshold = threshold.and_then(|t| t.parse().ok());
+    let options = Scavenge {
+        all_chunks: threshold == Some("-1"),
+        threshold: threshold.and_then(|t| t.parse().ok()),
+        ..Scavenge::default()
+    };
     let id = w.start_scavenge_with(n, &options, request.contains("syncOnly")).unwrap();
 
     if request.ends_with("stopped") {

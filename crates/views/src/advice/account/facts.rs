@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::aggregate::History;
 use crate::domain::ids::UpdateId;
+use crate::event::{Event, Gate};
+use crate::lifecycle::state::State;
 use crate::recorded::events;
 use crate::recorded::leader::RecordedLeaders;
 use crate::recorded::why::{Why, held_by_a_person};
-use crate::update::event::{Event, Gate};
-use crate::update::state::State;
+use crate::update::History;
 
 /// What only the frame needs.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -1,10 +1,10 @@
 //! The steps as a person types them. Pipes, JSON and alerts keep the commands that ask nothing.
 
-use super::Account;
+use super::UpdateStatus;
 use crate::advice::steps::{Action, Step};
 use crate::domain::reason;
 
-impl Account {
+impl UpdateStatus {
     /// Removes `--answers` from the step that approves a requested gate, for a user whom `approve` can ask.
     pub fn omit_answers(&mut self) {
         for step in &mut self.status.steps {

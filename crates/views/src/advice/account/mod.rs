@@ -14,11 +14,13 @@ use crate::advice::notices::notice::{Notice, Severity};
 use crate::advice::notices::{changed_types, problem, released_addresses, update_notices, workloads};
 use crate::advice::steps::{self, Situation};
 use crate::advice::trouble::Trouble;
-use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
+use crate::event::Event;
+use crate::lifecycle::measurement::Measurement;
+use crate::lifecycle::state::State;
 use crate::observed::absence::{self, Absence};
-use crate::observed::heard::Heard;
+use crate::observed::heard::LiveObservations;
 use crate::recorded::operator_actions::{self, OperatorAction};
 use crate::recorded::unattended::{waits_for_an_operator, with_pending_pauses};
 use crate::recorded::why::Why;
@@ -28,13 +30,11 @@ use crate::summary::worker_gaps::{WorkerGap, worker_gaps};
 use crate::text::codes::is_of_the_cluster;
 use crate::text::operation::noun;
 use crate::text::seconds_between;
-use crate::update::event::Event;
-use crate::update::measurement::Measurement;
-use crate::update::state::State;
+use crate::update::{Activity, CurrentNode, History};
 
 /// The full status of an update: its progress and its problem, if any.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Account {
+pub struct UpdateStatus {
     /// The update's progress.
     #[serde(flatten)]
     pub progress: Progress,
@@ -77,9 +77,9 @@ pub struct Account {
 const NEED_ALL_VOTERS: [&str; 4] =
     [reason::CATCH_UP_AWAITED, reason::AGREEMENT_AWAITED, reason::SAFE_TO_STOP_AWAITED, reason::BETWEEN_NODES];
 
-impl Account {
+impl UpdateStatus {
     /// Builds the status from an update's full history, including the operation and the added events.
-    pub fn in_history(update: UpdateId, history: &History, heard: &Heard, now: Timestamp) -> Self {
+    pub fn in_history(update: UpdateId, history: &History, heard: &LiveObservations, now: Timestamp) -> Self {
         let expected = expected_state(history.state(), heard);
         let state = expected.as_ref().unwrap_or(history.state());
         let mut progress = Progress::of(update, state, history, now);
@@ -87,7 +87,7 @@ impl Account {
         progress.paused = history.state().paused.is_some();
 
         let is_unwatched = has_exited_by_design(state, history, heard);
-        let heard = &Heard { silent: if is_unwatched { None } else { heard.silent }, ..heard.clone() };
+        let heard = &LiveObservations { silent: if is_unwatched { None } else { heard.silent }, ..heard.clone() };
         let situation = Situation { update, state, history, heard };
 
         // The observations come first, because the diagnosis reads them.
@@ -174,7 +174,7 @@ impl Account {
 
     /// Shows the cluster as the status of `other` does, which is another update.
     pub fn set_cluster(&mut self, other: Self) {
-        let is_unfinished = ["running", "parked"].contains(&other.progress.verdict);
+        let is_unfinished = other.progress.is_unfinished();
         let mut latest = other.status;
         latest.notices.retain(|notice| notice.severity == Severity::Alert || is_of_the_cluster(&notice.code));
         // A step is shown only with its cause.
@@ -198,13 +198,13 @@ impl Account {
 }
 
 /// The state after the pauses and resumptions that no worker is there to read, which may stay unread for days.
-fn expected_state(state: &State, heard: &Heard) -> Option<State> {
+fn expected_state(state: &State, heard: &LiveObservations) -> Option<State> {
     let lacks_a_worker = state.end.is_none() && (heard.silent.is_some() || heard.is_overdue);
     if lacks_a_worker { with_pending_pauses(state) } else { None }
 }
 
 /// An `apply` exits while its update waits for an operator. Its missing heartbeats are then no problem.
-fn has_exited_by_design(state: &State, history: &History, heard: &Heard) -> bool {
+fn has_exited_by_design(state: &State, history: &History, heard: &LiveObservations) -> bool {
     let is_node_out = CurrentNode::of(state, history.update()).is_some_and(|current| current.is_restart_expected);
     heard.has_exited && !is_node_out && state.end.is_none() && waits_for_an_operator(state)
 }
@@ -266,7 +266,7 @@ fn complete(progress: &mut Progress, situation: Situation<'_>, now: Timestamp) {
 }
 
 /// Adds the update's problem before or after the cluster's notices of the same severity, unless they cover it.
-fn add_own_problem(status: &mut Status, own_problem: Notice, absences: &[Absence], heard: &Heard) {
+fn add_own_problem(status: &mut Status, own_problem: Notice, absences: &[Absence], heard: &LiveObservations) {
     if problem::is_covered(&own_problem, status) {
         return;
     }
@@ -302,7 +302,7 @@ fn count_down(progress: &mut Progress, history: &History, now: Timestamp) {
 
 /// Marks the current node as down when it has not responded to the caller's own poll during its task. The stream may
 /// not have recorded the outage yet.
-fn report_unresponsive(progress: &mut Progress, state: &State, history: &History, heard: &Heard) {
+fn report_unresponsive(progress: &mut Progress, state: &State, history: &History, heard: &LiveObservations) {
     let current = CurrentNode::of(state, history.update()).filter(|current| absence::is_found_down(current, heard));
     let Some(CurrentNode { node, activity, .. }) = current else { return };
 

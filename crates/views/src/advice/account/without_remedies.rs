@@ -1,11 +1,11 @@
 //! The status of a rehearsed update. A suggested command would run on the user's real configuration.
 
-use super::Account;
+use super::UpdateStatus;
 use crate::advice::notices::canary;
-use crate::aggregate::Update;
 use crate::domain::reason;
+use crate::update::Update;
 
-impl Account {
+impl UpdateStatus {
     /// The same status, without any step or remedy.
     #[must_use]
     pub fn without_remedies(mut self, update: &Update) -> Self {

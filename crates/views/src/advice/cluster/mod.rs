@@ -10,7 +10,6 @@ use serde::Serialize;
 
 use crate::advice::notices::notice::{Notice, Severity};
 use crate::advice::steps::{self, Step};
-use crate::aggregate::{Activity, History, Outage};
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName};
@@ -22,6 +21,7 @@ use crate::recorded::outage::began_unwatched;
 use crate::text::codes::is_of_the_cluster;
 use crate::text::repair::{DownNode, Repair, repair};
 use crate::text::{names, plain, seconds_between, short_seconds};
+use crate::update::{Activity, History, Outage};
 
 const NO_QUORUM: &str = "the cluster has NO QUORUM";
 

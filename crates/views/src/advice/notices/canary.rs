@@ -1,13 +1,13 @@
 //! The notice about a canary's verdict.
 
 use super::notice::{Notice, Severity};
-use crate::aggregate::{Canary, Update, resign_by_hand};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
+use crate::event::LeaderMeasured;
+use crate::lifecycle::state::End;
 use crate::recorded::canary::{measurement, unproven_leader};
 use crate::text::{names, short_seconds};
-use crate::update::event::LeaderMeasured;
-use crate::update::state::End;
+use crate::update::{Canary, Update, resign_by_hand};
 
 /// The verdict, and both leaders' measurements.
 pub fn notice(update: &Update) -> Option<Notice> {

@@ -1,9 +1,10 @@
 //! The warnings about finished nodes of a resize whose type was then changed externally.
 
-use crate::aggregate::{Operation, Update, Warning};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason::Code;
-use crate::update::state::{End, State};
+use crate::event::Operation;
+use crate::lifecycle::state::{End, State};
+use crate::update::{Update, Warning};
 
 pub(crate) fn warnings(id: UpdateId, update: &Update) -> Vec<Warning> {
     let state = update.state();

@@ -7,9 +7,9 @@ use serde::Serialize;
 
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
+use crate::event::Number;
 use crate::recorded::why::Why;
 use crate::text::{length, plain};
-use crate::update::event::Number;
 
 /// A problem that clears within this time raises no alert.
 pub const ALERT_DELAY: Duration = Duration::from_secs(10);

@@ -7,7 +7,6 @@ use jiff::Timestamp;
 use super::notice::{ALERT_DELAY, Notice, Severity};
 use crate::advice::cluster::Status;
 use crate::advice::steps::Situation;
-use crate::aggregate::{Activity, CurrentNode, History, Service, resign_by_hand};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{
@@ -15,8 +14,11 @@ use crate::domain::reason::{
     HOOKS_MISSING, INSTANCE_STOPPED, NO_WORKER, OTHER_INSTANCE_OFF, QUORUM_LOST, REPLICA_FAILED, RESTART_NOT_SEEN,
     STORE_AWAY, TLS_FAILED, VOTER_DOWN, WORKER_KEEPS_ENDING,
 };
+use crate::event::{CanarySelected, Event};
+use crate::lifecycle::state::{Recorded, State, Step};
+use crate::lifecycle::steps::{describe_change, next_start_after};
 use crate::observed::absence::Absence;
-use crate::observed::heard::{Heard, Restarts};
+use crate::observed::heard::{LiveObservations, Restarts};
 use crate::recorded::canary::unproven_leader;
 use crate::recorded::park::last_park;
 use crate::recorded::why::{Why, held_by_a_person};
@@ -25,9 +27,7 @@ use crate::summary::progress::Progress;
 use crate::text::commands::{start_command, type_change_command};
 use crate::text::gate::gate_name;
 use crate::text::{names, short_seconds};
-use crate::update::event::{CanarySelected, Event};
-use crate::update::lifecycle::{describe_change, next_start_after};
-use crate::update::state::{Recorded, State, Step};
+use crate::update::{Activity, CurrentNode, History, Service, resign_by_hand};
 
 // These titles say no more than their messages do.
 pub(crate) const AWAITS_APPLY: &str = "the update is waiting for the next apply";
@@ -230,12 +230,12 @@ fn is_stopped(current: &CurrentNode<'_>) -> bool {
 }
 
 /// How to start the current node by hand. Without the event store, the worker cannot fall back to the previous type.
-fn manual_start(current: &CurrentNode<'_>, state: &State, heard: &Heard) -> String {
+fn manual_start(current: &CurrentNode<'_>, state: &State, heard: &LiveObservations) -> String {
     let poll = heard.poll.as_ref();
     let instance = current.instance.as_str();
     let mut advice = format!("start it manually: `{}`", start_command(poll, state, &[instance]));
 
-    if let Some(node) = &state.in_hand
+    if let Some(node) = &state.current
         && node.wanted_type != node.old_type
     {
         let restore = type_change_command(poll, state, instance, &node.old_type);
@@ -245,7 +245,7 @@ fn manual_start(current: &CurrentNode<'_>, state: &State, heard: &Heard) -> Stri
 }
 
 /// A problem with the lease holder.
-fn worker_problem(progress: &Progress, heard: &Heard) -> Option<Cause> {
+fn worker_problem(progress: &Progress, heard: &LiveObservations) -> Option<Cause> {
     let worker = progress.worker.as_ref()?;
 
     if let Some(Restarts { times, within, lived }) = heard.restarts {
@@ -349,7 +349,7 @@ fn store_outage_with_canary(canary: &CanarySelected, lasted: &str) -> Why {
 }
 
 /// An outage of the event store during which a node may be down, although the last read showed none.
-fn unknown_state(history: &History, heard: &Heard, lasted: &str) -> Option<Why> {
+fn unknown_state(history: &History, heard: &LiveObservations, lasted: &str) -> Option<Why> {
     let unavailable = format!("the event store has been unreachable or unavailable for {lasted}");
     if let Some(current) = possibly_stopped(history, heard) {
         let detail = format!("{unavailable}, and the update was about to take {} out of service", current.node);
@@ -363,12 +363,12 @@ fn unknown_state(history: &History, heard: &Heard, lasted: &str) -> Option<Why> 
     None
 }
 
-fn has_no_response(heard: &Heard) -> bool {
+fn has_no_response(heard: &LiveObservations) -> bool {
     heard.poll.as_ref().is_some_and(|poll| !poll.has_a_response())
 }
 
 /// The selected node, if the update may have taken it down since the last read.
-fn possibly_stopped<'a>(history: &'a History, heard: &Heard) -> Option<CurrentNode<'a>> {
+fn possibly_stopped<'a>(history: &'a History, heard: &LiveObservations) -> Option<CurrentNode<'a>> {
     let state = history.state();
     if state.stands_still() || state.parked.is_some() || history.update().spec().operation.leaves_the_node_serving() {
         return None;
@@ -423,14 +423,14 @@ fn affected_node(
         state.awaited.as_ref().and_then(|awaited| awaited.node.as_ref()),
         state.foreign.as_ref().map(|change| &change.node),
         delay.and_then(|delay| delay.node.as_ref()),
-        progress.in_hand.as_ref(),
+        progress.current.as_ref(),
     ];
     by_precedence.into_iter().flatten().next().cloned()
 }
 
 /// When a failed instance start is retried.
 fn next_try(state: &State, history: &[Recorded], now: Timestamp) -> Option<Timestamp> {
-    let current = state.in_hand.as_ref()?;
+    let current = state.current.as_ref()?;
     let is_failing_to_start = !current.failed_starts.is_empty() && current.step < Step::Started;
     if !is_failing_to_start {
         return None;
@@ -450,7 +450,7 @@ fn title(
     progress: &Progress,
     history: &History,
     down: &[&Absence],
-    heard: &Heard,
+    heard: &LiveObservations,
     node: Option<&NodeName>,
     why: &Why,
 ) -> String {
@@ -470,7 +470,7 @@ fn title(
     }
 }
 
-fn title_without_outage(history: &History, heard: &Heard, node: Option<&NodeName>, why: &Why) -> String {
+fn title_without_outage(history: &History, heard: &LiveObservations, node: Option<&NodeName>, why: &Why) -> String {
     let node = node.map_or("a node", NodeName::as_str);
     match why.code.as_str() {
         STORE_AWAY if !heard.mute.is_empty() => not_responding(&heard.mute),
@@ -500,12 +500,12 @@ fn title_without_outage(history: &History, heard: &Heard, node: Option<&NodeName
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::advice::account::Account;
+    use crate::advice::account::UpdateStatus;
     use crate::domain::availability::{ClusterPoll, PolledNode};
     use crate::domain::cluster::NodeState;
 
+    use crate::event::{ApprovalAwaited, PauseRequested, Role, UpdatePaused};
     use crate::test_history::{HistoryBuilder, UPDATE};
-    use crate::update::event::{ApprovalAwaited, PauseRequested, Role, UpdatePaused};
 
     #[test]
     fn a_pause_and_its_gate_have_one_notice_each() {
@@ -514,7 +514,9 @@ mod tests {
             serde_json::from_value::<ApprovalAwaited>(serde_json::json!({ "gate": "eachNode", "detail": "" })).unwrap(),
         );
         builder.push(PauseRequested::default()).push(UpdatePaused { by: None, why: None });
-        let notices = Account::in_history(UPDATE, &builder.folded(), &Heard::default(), builder.now()).status.notices;
+        let notices = UpdateStatus::in_history(UPDATE, &builder.folded(), &LiveObservations::default(), builder.now())
+            .status
+            .notices;
         assert_eq!(Vec::from_iter(notices.iter().map(|notice| &notice.code)), ["paused", "approvalAwaited"]);
     }
 
@@ -528,8 +530,9 @@ mod tests {
             node.state = state;
             let mut poll = ClusterPoll::default();
             poll.nodes.push(node);
-            let heard = Heard { silent: Some(40.0), ..Heard::default() }.with_poll(history.state(), Some(&poll));
-            Account::in_history(UPDATE, &history, &heard, builder.now()).trouble.unwrap().headline()
+            let heard = LiveObservations { silent: Some(40.0), ..LiveObservations::default() }
+                .with_poll(history.state(), Some(&poll));
+            UpdateStatus::in_history(UPDATE, &history, &heard, builder.now()).trouble.unwrap().headline()
         };
         assert!(headline(None).starts_with("esdb-2 is DOWN ("), "{}", headline(None));
         assert_eq!(headline(Some(NodeState::Follower)), "the update's worker is down");

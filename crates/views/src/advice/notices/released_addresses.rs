@@ -1,9 +1,9 @@
 //! The warnings about the public addresses that an update's stops have released.
 
-use crate::aggregate::{History, Warning};
 use crate::domain::reason::Code;
-use crate::update::event::Event;
-use crate::update::state::Body;
+use crate::event::Event;
+use crate::lifecycle::state::Body;
+use crate::update::{History, Warning};
 
 pub(crate) fn warnings(history: &History) -> Vec<Warning> {
     let mut warnings = Vec::new();

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::notice::{Notice, Severity};
-use crate::aggregate::{History, Update};
 use crate::domain::reason::Code;
-use crate::update::fields::intended_command;
-use crate::update::state::Body;
+use crate::event::fields::intended_command;
+use crate::lifecycle::state::Body;
+use crate::update::{History, Update};
 
 pub(crate) fn of(history: &History) -> impl Iterator<Item = Notice> {
     let update = history.update();

@@ -4,9 +4,10 @@ use jiff::Timestamp;
 
 use super::canary;
 use super::notice::{Notice, Severity};
-use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::{self, Code, SCAVENGE_INDEXES};
+use crate::event::NodeResult;
+use crate::lifecycle::state::{End, State};
 use crate::recorded::current_node::under_way;
 pub use crate::recorded::outage::{began_unwatched, ended_unwatched};
 use crate::recorded::why::awaited;
@@ -14,8 +15,7 @@ use crate::summary::progress::Progress;
 use crate::text::commands::{apply_command, approve_command, resume_command};
 use crate::text::operation::planned_erasure;
 use crate::text::{length, names, seconds_between, short_seconds};
-use crate::update::event::NodeResult;
-use crate::update::state::{End, State};
+use crate::update::{Activity, History, Outage, Update, Warning};
 
 pub(crate) fn of(overview: &Progress, state: &State, history: &History) -> Vec<Notice> {
     let update = history.update();
@@ -162,7 +162,7 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
 }
 
 fn kept_node(state: &State) -> Option<Notice> {
-    let current = state.in_hand.as_ref()?;
+    let current = state.current.as_ref()?;
     if Activity::of(current) != Activity::Preparing || !state.stands_still() {
         return None;
     }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::notice::{Notice, Severity};
-use crate::aggregate::{History, Update, Warning};
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::{Code, PROJECTIONS_STOPPED};
 use crate::domain::words::{comma_list, without_code};
+use crate::event::{Event, InterruptedWorkloads, PlannedMember, WorkloadKind, WorkloadState, Workloads};
 use crate::recorded::events;
 use crate::text::quoted;
-use crate::update::event::{Event, InterruptedWorkloads, PlannedMember, WorkloadKind, WorkloadState, Workloads};
+use crate::update::{History, Update, Warning};
 
 const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 

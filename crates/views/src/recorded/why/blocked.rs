@@ -1,12 +1,11 @@
 //! Describes an illegal history, a park and a recorded delay.
 
 use super::Why;
-use crate::aggregate::History;
 use crate::domain::reason::{self, Code, WINDOW_CLOSED};
+use crate::event::{UpdateParked, window};
+use crate::lifecycle::state::{HISTORY_ILLEGAL_REMEDY, State};
 use crate::recorded::old_streams::lacks_added_fields;
-use crate::update::event::UpdateParked;
-use crate::update::state::{HISTORY_ILLEGAL_REMEDY, State};
-use crate::update::window;
+use crate::update::History;
 
 pub(super) fn illegal_history(state: &State) -> Option<Why> {
     let problem = state.broken.as_deref()?;

@@ -3,12 +3,12 @@
 use jiff::Timestamp;
 
 use super::Why;
-use crate::aggregate::{Canary, History};
 use crate::domain::reason::Code;
+use crate::event::ElectionPurpose;
+use crate::lifecycle::limits::CANARY_RESIGNATIONS_MAX;
+use crate::lifecycle::measurement::Measurement;
 use crate::recorded::canary::seconds_left;
-use crate::update::event::ElectionPurpose;
-use crate::update::limits::CANARY_RESIGNATIONS_MAX;
-use crate::update::measurement::Measurement;
+use crate::update::{Canary, History};
 
 /// What the update is doing for its canary.
 pub(crate) fn activity(history: &History, now: Timestamp) -> Option<Why> {

@@ -1,14 +1,15 @@
 //! Describes an update that is being cancelled or rolled back.
 
 use super::Why;
-use crate::aggregate::{Activity, CurrentNode, Operation, Service, Update};
 use crate::domain::reason::Code;
+use crate::event::Operation;
+use crate::lifecycle::state::State;
 use crate::text::short_seconds;
-use crate::update::state::State;
+use crate::update::{Activity, CurrentNode, Service, Update};
 
 /// When an update that selects no further node ends.
 pub fn when_it_ends(state: &State) -> &'static str {
-    if state.in_hand.is_none() {
+    if state.current.is_none() {
         "after its cleanup"
     } else if state.is_parked_for_forgotten_instance() {
         "without its current node, unless EC2 returns that instance"

@@ -18,10 +18,10 @@ pub use self::operator::held_by_a_person;
 pub use self::precedence::{blocker, why};
 pub use self::predecessor::awaiting_predecessor;
 use crate::domain::reason::Code;
+use crate::event::{Number, StepDelayed, UpdateParked};
+use crate::lifecycle::measurement::Measurement;
 use crate::text::screen::Text;
 use crate::text::short_seconds;
-use crate::update::event::{Number, StepDelayed, UpdateParked};
-use crate::update::measurement::Measurement;
 
 /// The reason why the next step has not started yet.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -43,11 +43,6 @@ impl Why {
     /// Creates a reason without measurements or a remedy.
     pub fn of(code: Code, detail: impl Into<String>) -> Self {
         Self::with_stored_code(code.as_str(), detail)
-    }
-
-    /// Creates a reason with any code, and without measurements or a remedy.
-    pub fn new(code: &str, detail: impl Into<String>) -> Self {
-        Self::with_stored_code(code, detail)
     }
 
     /// A reason with a code from a stream, which may be EC2's or a later release's.
@@ -135,13 +130,13 @@ pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::Spec;
     use crate::domain::reason::WINDOW_CLOSED;
+    use crate::event::Spec;
+    use crate::event::*;
     use crate::recorded::why::blocked::delayed;
     use crate::test_history::{self, HistoryBuilder};
-    use crate::update::event::*;
 
-    use crate::update::state::fold;
+    use crate::lifecycle::state::fold;
 
     fn of(builder: &HistoryBuilder) -> Why {
         why(test_history::UPDATE, &fold(&builder.history), &builder.folded(), builder.now())
@@ -160,7 +155,7 @@ mod tests {
 
     #[test]
     fn a_rollback_ends_the_delay_for_a_pause() {
-        use crate::update::event::{PauseRequested, RollbackRequested, UpdatePaused};
+        use crate::event::{PauseRequested, RollbackRequested, UpdatePaused};
         let mut builder = HistoryBuilder::planned();
         builder.push(PauseRequested::default()).push(UpdatePaused { by: None, why: None });
         builder.push(StepDelayed {

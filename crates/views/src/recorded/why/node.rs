@@ -2,13 +2,14 @@
 
 use super::Why;
 use super::ending::when_cancelled;
-use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::reason::{Code, HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
+use crate::event::Operation;
+use crate::lifecycle::limits::PERSON_AFTER;
+use crate::lifecycle::state::{NodeUpdate, State, Step};
 use crate::recorded::current_node::down_since;
 use crate::text::operation::noun;
 use crate::text::{seconds_between, short_seconds};
-use crate::update::limits::PERSON_AFTER;
-use crate::update::state::{InHand, State, Step};
+use crate::update::{Activity, CurrentNode, History, Service};
 
 /// Describes a running hook. Returns `None` if the worker that started the hook has exited, because the recorded
 /// `hookRuns` delay already describes that case.
@@ -27,7 +28,7 @@ pub(super) fn running_hook(state: &State, history: &History, now: jiff::Timestam
 /// Describes the current node from the start of its task until it rejoins, unless a recorded delay is more specific.
 pub(super) fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     let update = history.update();
-    let current = state.in_hand.as_ref()?;
+    let current = state.current.as_ref()?;
     let CurrentNode { node, activity, service, .. } = CurrentNode::of(state, update)?;
     if !activity.is_of_a_task() {
         return None;
@@ -82,12 +83,12 @@ pub(super) fn in_task(state: &State, history: &History, now: jiff::Timestamp) ->
     Some(Why::of(code, detail))
 }
 
-fn seconds_in_step(current: &InHand, now: jiff::Timestamp) -> f64 {
+fn seconds_in_step(current: &NodeUpdate, now: jiff::Timestamp) -> f64 {
     current.marks.get(&current.step).map_or(0.0, |at| seconds_between(*at, now))
 }
 
 pub(super) fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
-    let current = state.in_hand.as_ref()?;
+    let current = state.current.as_ref()?;
     let node = &current.node;
     let (code, what) = match current.step {
         Step::Selected | Step::Tagged => (Code::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for {node}")),

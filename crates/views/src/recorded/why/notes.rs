@@ -1,10 +1,10 @@
 //! Facts that qualify the reason why an update is waiting, but come from other events.
 
-use crate::aggregate::History;
 use crate::domain::reason::INTERRUPTED;
+use crate::lifecycle::state::{NodeUpdate, State, Step};
 use crate::recorded::start_error::StartError;
 use crate::text::operation::noun;
-use crate::update::state::{InHand, State, Step};
+use crate::update::History;
 
 /// A rollback that was requested after the update was parked.
 pub(super) fn rollback_request(state: &State) -> Option<String> {
@@ -13,7 +13,7 @@ pub(super) fn rollback_request(state: &State) -> Option<String> {
 
 /// EC2's message, while the current node has failed to start.
 pub(super) fn start_error(state: &State, history: &History) -> Option<String> {
-    let current = state.in_hand.as_ref()?;
+    let current = state.current.as_ref()?;
     if current.failed_starts.is_empty() || current.step >= Step::Started {
         return None;
     }
@@ -24,7 +24,7 @@ pub(super) fn start_error(state: &State, history: &History) -> Option<String> {
 
 /// The current node's interrupted task and its drain.
 pub(super) fn unfinished_work(state: &State, history: &History) -> Vec<String> {
-    let Some(InHand { node, .. }) = &state.in_hand else { return Vec::new() };
+    let Some(NodeUpdate { node, .. }) = &state.current else { return Vec::new() };
     let update = history.update();
 
     let mut notes = Vec::new();

@@ -3,11 +3,11 @@
 use super::Why;
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason::Code;
+use crate::event::Gate;
 use crate::foreground::BY_APPLY;
+use crate::lifecycle::state::State;
 use crate::text::commands::{CHECK_THE_DATA, approve_command, resume_command};
 use crate::text::names;
-use crate::update::event::Gate;
-use crate::update::state::State;
 
 /// The pause that blocks the update or, if it is not paused, the approval that it is waiting for. Returns `None` if
 /// there is neither, or if the update was cancelled or has ended.

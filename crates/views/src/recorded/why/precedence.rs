@@ -6,11 +6,11 @@ use super::node::{current_step, in_task, running_hook};
 use super::operator::held_by_a_person;
 use super::request::not_started;
 use super::{Why, canary, notes};
-use crate::aggregate::History;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
+use crate::lifecycle::state::{State, Step};
 use crate::recorded::park::ongoing_park;
-use crate::update::state::{State, Step};
+use crate::update::History;
 
 /// The inputs from which a reason is derived.
 #[derive(Clone, Copy)]
@@ -119,7 +119,7 @@ pub fn blocker(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
 fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
     state.plan.as_ref()?;
 
-    if let Some(current) = &state.in_hand {
+    if let Some(current) = &state.current {
         // After a failure or a rollback request, a node that has not been stopped is released without waiting for an
         // operator.
         let is_released = !current.rolling_back && (state.failure.is_some() || state.rollback.is_some());

@@ -3,10 +3,10 @@
 use super::Why;
 use super::precedence::why;
 use super::request::{no_worker, status_remedy};
-use crate::aggregate::History;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
-use crate::update::state::State;
+use crate::lifecycle::state::State;
+use crate::update::History;
 
 /// What a superseding request is waiting for, based on its own state and that of the cluster's active update.
 ///
@@ -31,7 +31,7 @@ pub fn awaiting_predecessor(
     let cancellation = if old_state.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
     let (activity, remedy) = match why(old, old_state, history, now) {
         // A pause does not delay a cancellation, so its advice does not apply.
-        Some(why) if why.code == Code::PAUSED.as_str() && old_state.in_hand.is_none() => {
+        Some(why) if why.code == Code::PAUSED.as_str() && old_state.current.is_none() => {
             ("it is paused".to_owned(), None)
         }
         Some(why) => (format!("{}: {}", why.code, why.detail), why.remedy),

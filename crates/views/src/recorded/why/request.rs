@@ -3,8 +3,8 @@
 use super::Why;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
+use crate::lifecycle::state::State;
 use crate::text::{seconds_between, short_seconds};
-use crate::update::state::State;
 
 pub(super) fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
     if state.plan.is_some() {

@@ -1,6 +1,6 @@
 //! An update's status as a terminal shows it, in one fixed order.
 
-use crate::advice::account::Account;
+use crate::advice::account::UpdateStatus;
 use crate::advice::failure::FailureSummary;
 use crate::advice::notices::notice::Notice;
 use crate::advice::steps;
@@ -53,7 +53,7 @@ impl Frame {
     }
 }
 
-impl Account {
+impl UpdateStatus {
     /// The status for a terminal.
     pub fn frame(&self) -> Frame {
         let progress = self.remainder();

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::advice::account::Account;
+use crate::advice::account::UpdateStatus;
 use crate::advice::notices::notice::{Notice, Severity};
 use crate::advice::steps;
 use crate::domain::ids::NodeName;
@@ -13,7 +13,7 @@ use crate::summary::worker_gaps::unattended_outages;
 use crate::text::codes::is_of_the_cluster;
 use crate::text::screen::{Form, Screen};
 
-impl Account {
+impl UpdateStatus {
     /// The cluster and the steps, and then every detail of the update.
     pub fn full_screen(&self) -> Screen {
         let status = &self.status;
@@ -112,7 +112,7 @@ impl Account {
     }
 }
 
-impl fmt::Display for Account {
+impl fmt::Display for UpdateStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.full_screen().fmt(f)
     }

@@ -2,13 +2,13 @@
 
 use jiff::tz::TimeZone;
 
-use crate::advice::account::Account;
+use crate::advice::account::UpdateStatus;
+use crate::event::window::date;
 use crate::recorded::update_state::UpdateState;
 use crate::text::screen::{Screen, Text, ago};
 use crate::text::short_seconds;
-use crate::update::window::date;
 
-impl Account {
+impl UpdateStatus {
     /// The state and the request, and who made that request.
     pub fn short_heading(&self) -> Screen {
         let mut screen = Screen::of_lines([self.short_headline()]);

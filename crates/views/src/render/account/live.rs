@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use super::nodes::Columns;
-use crate::advice::account::Account;
-use crate::aggregate::Operation;
+use crate::advice::account::UpdateStatus;
 use crate::domain::words::count;
+use crate::event::Operation;
 use crate::recorded::update_state::UpdateState;
 use crate::text::screen::Screen;
 use crate::text::short_seconds;
 
-impl Account {
+impl UpdateStatus {
     /// Records how long this process still waits after its takeover.
     pub fn set_continues_in(&mut self, left: Duration) {
         self.live.continues_in = Some(left);

@@ -1,11 +1,11 @@
 //! The rows of an update's nodes in a terminal.
 
-use crate::advice::account::Account;
+use crate::advice::account::UpdateStatus;
+use crate::event::{NodeResult, Role};
 use crate::observed::members::Member;
 use crate::recorded::update_state::UpdateState;
 use crate::summary::progress::NodeProgress;
 use crate::text::{role_word, screen, short_seconds};
-use crate::update::event::{NodeResult, Role};
 
 /// The width of a node's time in the live display, which fits `59m59s`.
 const TIME_WIDTH: usize = 6;
@@ -22,7 +22,7 @@ pub(super) enum Columns {
     Steady,
 }
 
-impl Account {
+impl UpdateStatus {
     /// One indented line for each node: a mark for its result, its role, its types, its time and its phase.
     pub(super) fn node_lines(&self) -> Vec<String> {
         // The plan's roles explain the order. The present ones matter only while the update can still act on them.
@@ -41,7 +41,7 @@ impl Account {
             '✓'
         } else if node.result != NodeResult::Pending {
             '✗'
-        } else if self.progress.in_hand.as_ref() == Some(&node.name) {
+        } else if self.progress.current.as_ref() == Some(&node.name) {
             '▶'
         } else {
             '·'

@@ -1,12 +1,12 @@
 //! The lines about the cluster as a poll has found it. They say "now", and attribute nothing to the update.
 
-use crate::advice::account::Account;
+use crate::advice::account::UpdateStatus;
 use crate::observed::members::Member;
 use crate::summary::progress::NodeProgress;
 use crate::text::codes::is_of_the_cluster;
 use crate::text::screen::{Screen, Text};
 
-impl Account {
+impl UpdateStatus {
     /// The members as they are now. Empty unless one has responded to a poll.
     pub(super) fn polled_members(&self) -> &[Member] {
         let members = &self.status.members;

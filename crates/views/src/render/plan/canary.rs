@@ -1,10 +1,9 @@
 //! A plan's lines about its canary.
 
 use super::fact::Fact;
-use crate::aggregate::CanarySpec;
+use crate::event::{CanarySpec, PlannedMember, Role, UpdatePlanned};
+use crate::lifecycle::limits::CANARY_RESIGNATIONS_MAX;
 use crate::text::short_seconds;
-use crate::update::event::{PlannedMember, Role, UpdatePlanned};
-use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 
 /// The line of a plan.
 pub(crate) fn planned(spec: CanarySpec) -> Fact {

@@ -2,7 +2,7 @@
 
 use super::PlanView;
 use crate::domain::reason;
-use crate::update::event::{CheckOutcome, PlannedCheck, Severity};
+use crate::event::{CheckOutcome, PlannedCheck, Severity};
 
 /// The status of a check in the output, in display order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,9 +5,9 @@ use super::checks::{CheckStatus, are_alike};
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::domain::reason::FROZEN;
+use crate::event::{CheckOutcome, PlannedCheck, Reason, Severity};
 use crate::text::screen::{Form, Text};
-use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Severity};
-use crate::update::plan::{Check, find as catalogued};
+use esdb_rollout_core::plan::{Check, find as catalogued};
 
 /// The title of a check that passed, and its finding if it has one.
 pub fn passed_parts(check: &PlannedCheck) -> (&str, Option<&str>) {

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::schedule;
 use crate::domain::reason::Code;
-use crate::update::event::{Reason, UpdateRequested};
+use crate::event::{Reason, UpdateRequested};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlannedFreeze {

@@ -9,7 +9,6 @@ mod nearest_size;
 mod operation;
 mod schedule;
 mod text;
-pub(crate) mod verdict;
 
 use std::collections::BTreeSet;
 
@@ -24,14 +23,12 @@ pub use self::freeze::PlannedFreeze;
 pub use self::nearest_size::with_nearest_size;
 pub use self::schedule::{not_yet, past_start};
 pub use self::text::Usage;
-use self::verdict::PlanVerdict;
-use crate::aggregate::ResolvedSpec;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::reason::{self, Code, FROZEN};
+use crate::event::{HookNames, PlannedCheck, Reason, Role, UpdateRequested};
 use crate::text::operation::planned_erasure;
 use crate::text::server_versions::ServerVersions;
-use crate::update::event::{HookNames, PlannedCheck, Reason, Role, UpdateRequested};
-use crate::update::plan::Assessment;
+use esdb_rollout_core::plan::{Assessment, ResolvedSpec};
 
 /// The planned update of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -65,7 +62,7 @@ pub struct PlannedStep {
 #[serde(rename_all = "camelCase")]
 pub struct PlanView {
     /// `ready`, `readyWithWarnings` or `refused`.
-    pub verdict: &'static str,
+    pub verdict: PlanVerdict,
     /// The name of the cluster to update.
     pub cluster: ClusterName,
     /// The operation on each node.
@@ -135,7 +132,19 @@ fn sentences<S: Serializer>(facts: &[Fact], serializer: S) -> Result<S::Ok, S::E
     serializer.collect_seq(facts.iter().map(|fact| &fact.sentence))
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PlanVerdict {
+    Ready,
+    ReadyWithWarnings,
+    Refused,
+}
+
 impl PlanView {
+    pub fn is_refused(&self) -> bool {
+        self.verdict == PlanVerdict::Refused
+    }
+
     /// Builds the plan from an assessment at `now`. `refused` lists additional reasons to refuse the request.
     pub fn new(
         request: &UpdateRequested,
@@ -167,11 +176,11 @@ impl PlanView {
         }
 
         let verdict = if !reasons.is_empty() {
-            PlanVerdict::REFUSED
+            PlanVerdict::Refused
         } else if found.warnings().next().is_some() {
-            PlanVerdict::READY_WITH_WARNINGS
+            PlanVerdict::ReadyWithWarnings
         } else {
-            PlanVerdict::READY
+            PlanVerdict::Ready
         };
 
         let complete_plan = if found.missing.is_empty() { found.plan.as_ref() } else { None };
@@ -233,7 +242,7 @@ impl PlanView {
 
 fn steps(found: &Assessment) -> Vec<PlannedStep> {
     let Some(plan) = &found.plan else { return Vec::new() };
-    let planned_step = |step: &crate::update::plan::ForetoldStep| {
+    let planned_step = |step: &esdb_rollout_core::plan::ForetoldStep| {
         let member = plan.members.iter().find(|member| member.node == step.node)?;
         Some(PlannedStep {
             node: member.node.clone(),
@@ -255,10 +264,10 @@ fn steps(found: &Assessment) -> Vec<PlannedStep> {
 mod tests {
     use super::*;
 
+    use crate::event::{CheckOutcome, Severity, Window};
     use crate::test_history::request;
     use crate::text::screen::{Form, Screen};
-    use crate::update::event::{CheckOutcome, Severity, Window};
-    use crate::update::plan::NO_HISTORY;
+    use esdb_rollout_core::plan::NO_HISTORY;
 
     fn check(code: &str, outcome: CheckOutcome, severity: Severity) -> PlannedCheck {
         let (wanted, remedy) = (Some("better".into()), Some("repair it".into()));
@@ -434,11 +443,11 @@ note     diskUnknown: unknown: x
     fn verdicts() {
         let passed = || vec![check("ownMachine", CheckOutcome::Passed, Severity::Refuse)];
         let warned = vec![check("vcpuQuota", CheckOutcome::Unknown, Severity::Warn)];
-        assert_eq!(plan(&request(), &found(passed()), vec![]).verdict, "ready");
-        assert_eq!(plan(&request(), &found(warned), vec![]).verdict, "readyWithWarnings");
+        assert_eq!(plan(&request(), &found(passed()), vec![]).verdict, PlanVerdict::Ready);
+        assert_eq!(plan(&request(), &found(warned), vec![]).verdict, PlanVerdict::ReadyWithWarnings);
         let unseen = Assessment { missing: vec!["esdb-1 has not responded".into()], ..found(passed()) };
         let view = plan(&request(), &unseen, vec![]);
-        assert_eq!((view.verdict, view.reasons[0].code.as_str()), ("refused", "clusterNotObservable"));
+        assert_eq!((view.verdict, view.reasons[0].code.as_str()), (PlanVerdict::Refused, "clusterNotObservable"));
         assert!(view.text(false).contains("\nREFUSED  clusterNotObservable: esdb-1 has not responded\n"));
         let reason = |code: &str| Reason { code: code.into(), ..view.reasons[0].clone() };
         let codes: Vec<String> =

@@ -2,7 +2,7 @@
 
 use crate::domain::ids::InstanceType;
 use crate::domain::reason;
-use crate::update::event::Reason;
+use crate::event::Reason;
 
 const NAMED_SIZES: [&str; 7] = ["nano", "micro", "small", "medium", "large", "xlarge", "metal"];
 

@@ -4,12 +4,13 @@ use super::fact::Fact;
 use super::nearest_size::with_nearest_size;
 use super::text::Usage;
 use super::{PlanView, canary};
-use crate::aggregate::{Disruption, Operation, Update};
 use crate::domain::ids::{InstanceType, UpdateId};
 use crate::domain::reason::{Code, FROZEN};
+use crate::event::{Hook, Operation, UpdatePlanned};
 use crate::text::operation::with_arguments;
 use crate::text::screen::{Form, Screen, Text};
-use crate::update::event::{Hook, UpdatePlanned};
+use crate::update::Update;
+use esdb_rollout_core::plan::Disruption;
 
 /// The explanation of `--hold-capacity`, shown below a plan.
 const RESERVED_CAPACITY: &str = "
@@ -257,12 +258,11 @@ impl PlanView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aggregate::Spec;
-    use crate::plan::PlannedFreeze;
+    use crate::event::{HookNames, Spec, UpdateRequested, Window};
+    use crate::render::plan::PlannedFreeze;
     use crate::test_history::request;
     use crate::text::operation::erasure_cut_off;
-    use crate::update::event::{HookNames, UpdateRequested, Window};
-    use crate::update::plan::Assessment;
+    use esdb_rollout_core::plan::Assessment;
     use jiff::Timestamp;
 
     #[test]
@@ -306,7 +306,7 @@ mod tests {
                 freeze,
                 at("2026-12-21T12:00:00Z"),
             );
-            assert_eq!(plan.verdict, verdict, "{request:?}");
+            assert_eq!(serde_json::json!(plan.verdict), verdict, "{request:?}");
             assert_eq!(
                 plan.text(false).starts_with("NOT READY: a resize of prod to m6i.xlarge would wait"),
                 verdict == "refused"

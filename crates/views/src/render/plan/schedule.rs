@@ -4,9 +4,9 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::domain::reason;
-use crate::update::event::{CheckOutcome, PlannedCheck, UpdateRequested};
-use crate::update::plan::find;
-use crate::update::window::{date, in_words, is_open, next_opening};
+use crate::event::window::{date, in_words, is_open, next_opening};
+use crate::event::{CheckOutcome, PlannedCheck, UpdateRequested};
+use esdb_rollout_core::plan::find;
 
 /// The earliest time at which `notBefore` lets the update start.
 pub(super) fn earliest_start(request: &UpdateRequested, now: Timestamp) -> Timestamp {

@@ -2,20 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use super::PlanVerdict;
 use super::checks::CheckStatus;
 use super::fact::Fact;
 use super::findings::passed_line;
-use super::verdict::PlanVerdict;
 use super::{PlanView, PlannedStep};
-use crate::aggregate::{Disruption, Operation};
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::domain::reason::AWS_ACCOUNT_DIFFERS;
+use crate::event::{CheckOutcome, Operation, PlannedCheck};
 use crate::text::operation::{preposition, with_arguments};
 use crate::text::screen::{Form, Screen, Text, node_lines};
 use crate::text::{plain, role_word, short_seconds};
-use crate::update::event::{CheckOutcome, PlannedCheck};
-use crate::update::plan::NO_HISTORY;
+use esdb_rollout_core::plan::{Disruption, NO_HISTORY};
 
 /// What a terminal shows if a node gets a smaller type.
 #[derive(Clone, Debug, Default)]
@@ -120,7 +119,7 @@ impl PlanView {
             "can start".to_owned()
         };
 
-        plain(&match self.verdict() {
+        plain(&match self.verdict {
             PlanVerdict::Refused if self.only_frozen() => {
                 format!("NOT READY: {update} would wait, because the cluster is frozen")
             }

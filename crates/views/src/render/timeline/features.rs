@@ -1,19 +1,19 @@
 //! History rows for the events and fields of features.
 
 use super::{join, optional, with_attempt};
-use crate::aggregate::{History, Operation};
 use crate::domain::ids::Revision;
 use crate::domain::reason::{INTERRUPTED, OUTCOME_UNKNOWN};
 use crate::domain::scavenge::reclaimed;
+use crate::event::{
+    CapacityReserved, CheckedLicense, ElectionPurpose, Event, Hook, HookEnded, LowPriorityLeader, Operation, Outcome,
+    PlanDetails, StopReason, TaskEnded, TaskResult, TaskStarted, UpdateAccepted, WritesProbed,
+};
+use crate::lifecycle::state::Recorded;
 use crate::recorded::canary::measurement;
 use crate::recorded::drift::tools;
 use crate::text::operation::{options, run_name, with_arguments};
 use crate::text::short_seconds;
-use crate::update::event::{
-    CapacityReserved, CheckedLicense, ElectionPurpose, Event, Hook, HookEnded, LowPriorityLeader, Outcome, PlanDetails,
-    StopReason, TaskEnded, TaskResult, TaskStarted, UpdateAccepted, WritesProbed,
-};
-use crate::update::state::Recorded;
+use crate::update::History;
 
 /// The details for a feature's event.
 pub(super) fn essence(event: &Event) -> String {

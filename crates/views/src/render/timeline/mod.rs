@@ -4,19 +4,19 @@ mod features;
 
 use std::fmt;
 
-use crate::aggregate::{History, describe_foreign_change};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::reason::{INSTANCE_NOT_RUNNING, INTERRUPTED, NODE_ANSWERS, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF};
 use crate::domain::words::count;
+use crate::event::*;
+use crate::lifecycle::state::{Body, Recorded};
 use crate::recorded::old_streams::ec2_message_by_text;
 use crate::recorded::why::Why;
 use crate::text::gate::gate_name;
 use crate::text::operation::{change_noun, options, preposition};
 use crate::text::screen::{Form, Screen, Text};
 use crate::text::{names, plain, short_seconds};
-use crate::update::event::*;
-use crate::update::state::{Body, Recorded};
+use crate::update::{History, describe_foreign_change};
 
 /// The row for one event.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use esdb_rollout_core::domain::auto_scaling::Group;
 use esdb_rollout_core::domain::capacity::Reservation;
 use esdb_rollout_core::domain::ids::InstanceId;
 use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance};
+use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_core::ports::{CallClass, Done, FleetError};
-use esdb_rollout_core::update::action::Call;
 use tokio::time::sleep;
 
 use super::Bug;

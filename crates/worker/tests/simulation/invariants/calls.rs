@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Incarnation;
-use esdb_rollout_core::update::action::Call;
+use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_sim::world::World;
 use serde_json::Value;
 use uuid::Uuid;

@@ -1,9 +1,9 @@
 //! The `drift` rule: the result of an update lists each managed node that it resized, with the type that it really has.
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::ids::UpdateId;
+use esdb_rollout_core::update::History;
 use esdb_rollout_sim::world::World;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use uuid::Uuid;
 
 use super::groups::group_of;
@@ -17,7 +17,9 @@ impl Checker {
 
         let events = &self.histories[&update];
         let history: History = events.iter().map(|e| e.decode(update)).collect();
-        let drift = Account::in_history(UpdateId(update), &history, &Heard::default(), START + w.now()).progress.drift;
+        let drift = UpdateStatus::in_history(UpdateId(update), &history, &LiveObservations::default(), START + w.now())
+            .progress
+            .drift;
 
         let listed_type = |n: usize| {
             let mut listed = drift.iter().flat_map(|drift| &drift.nodes);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::ids::{Revision, UpdateId};
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::lifecycle::state::Recorded;
 use esdb_rollout_core::ports::StoredEvent;
-use esdb_rollout_core::update::state::Recorded;
 use serde_json::Value;
 use uuid::Uuid;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::reason;
-use esdb_rollout_core::update::plan;
+use esdb_rollout_core::plan;
 use esdb_rollout_sim::world::World;
 use serde_json::Value;
 use uuid::Uuid;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::ProcessId;
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
-use esdb_rollout_core::update::action::Call;
+use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Incarnation;
 use esdb_rollout_core::domain::instance::FENCE_TAG;
-use esdb_rollout_core::update::action::Call;
+use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_sim::world::World;
 
 use super::{Checker, MINUTE};

@@ -1,8 +1,8 @@
 //! The rule for the operator of `../undo.rs`, who means the types that the instances had at first, or else before a
 //! second resize to another type.
 
-use esdb_rollout_core::aggregate::follow_up::KeptNodes;
 use esdb_rollout_core::domain::ids::UpdateId;
+use esdb_rollout_core::update::follow_up::KeptNodes;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 

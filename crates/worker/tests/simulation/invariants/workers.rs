@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Incarnation;
-use esdb_rollout_core::update::action::Call;
+use esdb_rollout_core::lifecycle::action::Call;
 use uuid::Uuid;
 
 use super::{ACT_WINDOW, Checker, Entry, NOTICED_WITHIN, holder_of, who};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::update::action::Call;
+use esdb_rollout_core::lifecycle::action::Call;
 use tokio::time::sleep;
 
 use super::{FaultyPorts, IN_FLIGHT};

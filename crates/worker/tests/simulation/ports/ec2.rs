@@ -14,8 +14,8 @@ use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::environment::{AwsAccount, CredentialsState, WRONG_ACCOUNT};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType, UpdateId};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
+use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_core::ports::{CallClass, Done, Fleet, FleetError, Wanted, wrapper};
-use esdb_rollout_core::update::action::Call;
 use tokio::time::{Instant, sleep};
 
 use super::{CallFault, FaultyPorts, IN_FLIGHT, Mutation};

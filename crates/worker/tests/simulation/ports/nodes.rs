@@ -11,8 +11,8 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
+use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
-use esdb_rollout_core::update::action::Call;
 use tokio::time::sleep;
 
 use super::{CallFault, FaultyPorts, IN_FLIGHT, Mutation};

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use esdb_rollout_core::domain::ids::UpdateId;
-use esdb_rollout_core::update::event::{UpdateRequested, Window};
+use esdb_rollout_core::event::{UpdateRequested, Window};
 use esdb_rollout_rig::tap::{Away, tapped};
 use esdb_rollout_rig::with_group_access;
 

@@ -14,10 +14,10 @@ use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::domain::membership::Gossip;
+use esdb_rollout_core::event::*;
+use esdb_rollout_core::lifecycle::state::{End, Step};
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{ClusterAdmin, Done, Fleet, FleetError, NodeError};
-use esdb_rollout_core::update::event::*;
-use esdb_rollout_core::update::state::{End, Step};
 use esdb_rollout_sim::model::{Fault, Reachability};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::progress::Progress;
@@ -689,7 +689,7 @@ async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
     until_parked(&rig, "catchUpTakesLong").await;
 
     let stream = rig.read().await;
-    let step = stream.state().in_hand.as_ref().map(|current| current.step);
+    let step = stream.state().current.as_ref().map(|current| current.step);
     assert_eq!(step, Some(Step::Rejoined), "the node keeps running\n{stream}");
     worker.abort();
 }
@@ -893,7 +893,7 @@ async fn the_termination_of_another_voter_ends_the_update() {
         let rig = Rig::new(quick_world(68));
         let intervene = async {
             rig.until(event, times).await;
-            let current = rig.read().await.state().in_hand.as_ref().map(|current| current.node.to_string());
+            let current = rig.read().await.state().current.as_ref().map(|current| current.node.to_string());
 
             rig.world.with(|w| {
                 let is_current = |n: usize| Some(&w.config().names[n]) == current.as_ref();
@@ -923,7 +923,7 @@ async fn a_node_that_only_this_worker_cannot_reach_is_not_down_and_does_not_dela
 
     let stream = rig.read().await;
     let progress = Progress::of(rig.update, stream.state(), &stream, rig.clock.wall());
-    assert_eq!(progress.verdict, "parked", "{progress}");
+    assert_eq!(progress.verdict.name(), "parked", "{progress}");
     assert!(progress.not_running.is_empty(), "the node is running: {progress}");
 
     stop.send(Stop::AtSafePoint).unwrap();

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 
-use esdb_rollout_core::aggregate::Activity;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::reason::{FENCE_NOT_WRITTEN, INSTANCE_STOPPED, STOP_NOT_DONE};
 use esdb_rollout_core::domain::time::Moment;
-use esdb_rollout_core::update::event::{Event, Kind};
-use esdb_rollout_core::update::state::{InHand, State, Step, fold};
+use esdb_rollout_core::event::{Event, Kind};
+use esdb_rollout_core::lifecycle::state::{NodeUpdate, State, Step, fold};
+use esdb_rollout_core::update::Activity;
 use serde_json::{Value, json};
 
 use super::{fixtures, real_history, stored};
@@ -27,7 +27,7 @@ struct Position {
 }
 
 impl Position {
-    fn of(current: &InHand) -> Self {
+    fn of(current: &NodeUpdate) -> Self {
         Self { step: current.step, is_tagged: current.fence.is_some(), is_priority_lowered: current.lowered.is_some() }
     }
 
@@ -59,7 +59,7 @@ fn largest_fixtures() -> BTreeMap<String, Value> {
 }
 
 /// Returns the facts of a node update as label, type and data. The label distinguishes variants of one type.
-fn facts(current: &InHand) -> Vec<(String, String, Value)> {
+fn facts(current: &NodeUpdate) -> Vec<(String, String, Value)> {
     let mut facts = Vec::new();
     for (event_type, mut data) in largest_fixtures() {
         // Make the fixture refer to the current node.
@@ -116,22 +116,22 @@ fn with_event(state: &State, event_type: &str, data: &Value) -> State {
 type NextSteps = BTreeMap<Position, String>;
 
 /// A node cannot be out of service unless a stop or a task was requested.
-fn is_possible(current: &InHand) -> bool {
+fn is_possible(current: &NodeUpdate) -> bool {
     let activity = Activity::of(current);
-    current.ticket.is_some() || !activity.is_under_way() || activity == Activity::Task
+    current.recovery_start.is_some() || !activity.is_under_way() || activity == Activity::Task
 }
 
 /// Tries every fact in every position that a selected node can reach. Returns those positions, and the next steps of
 /// each fact by its label.
 fn explore_node_update() -> (BTreeSet<Position>, BTreeMap<String, NextSteps>) {
     let first = state_after("NodeSelected");
-    let facts = facts(first.in_hand.as_ref().unwrap());
+    let facts = facts(first.current.as_ref().unwrap());
     let mut reached: BTreeSet<Position> = BTreeSet::new();
     let mut by_fact: BTreeMap<String, NextSteps> = BTreeMap::new();
     let mut queue: VecDeque<State> = VecDeque::from([first]);
 
     while let Some(state) = queue.pop_front() {
-        let position = Position::of(state.in_hand.as_ref().unwrap());
+        let position = Position::of(state.current.as_ref().unwrap());
         if !reached.insert(position) {
             continue;
         }
@@ -144,9 +144,9 @@ fn explore_node_update() -> (BTreeSet<Position>, BTreeMap<String, NextSteps>) {
                 continue;
             }
 
-            let next_step = next_state.in_hand.as_ref().map_or("finished", |current| current.step.name());
+            let next_step = next_state.current.as_ref().map_or("finished", |current| current.step.name());
             next_steps.insert(position, next_step.to_owned());
-            if next_state.in_hand.as_ref().is_some_and(is_possible) {
+            if next_state.current.as_ref().is_some_and(is_possible) {
                 queue.push_back(next_state);
             }
         }

@@ -6,21 +6,21 @@ pub mod instance;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::ids::{Incarnation, InstanceId, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::domain::watch::ClusterWatch;
-use esdb_rollout_core::update::audit::audit;
-use esdb_rollout_core::update::event::PlannedMember;
-use esdb_rollout_core::update::lifecycle::{AddedFacts, Proposal, propose};
-use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
-use esdb_rollout_core::update::observed::{InstanceSeen, Observed, Policy, StoreSeen};
+use esdb_rollout_core::event::PlannedMember;
+use esdb_rollout_core::lifecycle::audit::audit;
+use esdb_rollout_core::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
+use esdb_rollout_core::lifecycle::observed::{InstanceSeen, Observed, Policy, StoreSeen};
+use esdb_rollout_core::lifecycle::steps::{AddedFacts, Proposal, propose};
+use esdb_rollout_core::update::History;
 use esdb_rollout_views::article::status_document;
 use esdb_rollout_views::timeline::Line;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use uuid::Uuid;
 
 /// Checks that the decision is deterministic, that the audit rejects any call it decides on, and that every view
@@ -47,8 +47,8 @@ pub fn look(history: &History, reported: Option<InstanceState>, now: Moment) {
         instances: &instances,
         fleet_trouble: None,
         intent: None,
-        ticket_called: None,
-        ticket_type: None,
+        recovery_start_called: None,
+        recovery_start_type: None,
         appends_fail_since: None,
         store: &StoreSeen::default(),
         survey: None,
@@ -62,8 +62,8 @@ pub fn look(history: &History, reported: Option<InstanceState>, now: Moment) {
         },
         own_instance: None,
         took_over_at: None,
-        ticket_spent: false,
-        ticket_in_vain: false,
+        recovery_start_spent: false,
+        recovery_start_in_vain: false,
         wall: jiff::Timestamp::UNIX_EPOCH,
     };
 
@@ -78,7 +78,10 @@ pub fn look(history: &History, reported: Option<InstanceState>, now: Moment) {
 
     let wall = jiff::Timestamp::UNIX_EPOCH;
     assert!(
-        !Account::in_history(UpdateId(Uuid::nil()), history, &Heard::default(), wall).progress.to_string().is_empty()
+        !UpdateStatus::in_history(UpdateId(Uuid::nil()), history, &LiveObservations::default(), wall)
+            .progress
+            .to_string()
+            .is_empty()
     );
 
     serde_json::to_string(&status_document(history, wall)).expect("the status document serializes");

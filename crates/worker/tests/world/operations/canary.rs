@@ -4,16 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::ResolvedSpec;
 use esdb_rollout_core::domain::ids::NodeName;
-use esdb_rollout_core::update::event::{
-    ApprovalGranted, CancelRequested, PauseRequested, ResumeRequested, UpdateRequested,
-};
+use esdb_rollout_core::event::{ApprovalGranted, CancelRequested, PauseRequested, ResumeRequested, UpdateRequested};
+use esdb_rollout_core::plan::ResolvedSpec;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::{SimWorld, World};
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout_worker::{Neighbours, preview};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -115,8 +113,12 @@ async fn an_unproven_leader_that_the_worker_cannot_or_may_not_replace_comes_with
     let command = format!("curl -X POST -d '' http://10.0.1.{}:2113/admin/node/resign", leader + 1);
 
     // The worker cannot replace the canary while the event store is unavailable.
-    let without_store =
-        Account::in_history(rig.update, &stream, &Heard::with_store_away(seconds(90)), rig.clock.wall());
+    let without_store = UpdateStatus::in_history(
+        rig.update,
+        &stream,
+        &LiveObservations::with_store_away(seconds(90)),
+        rig.clock.wall(),
+    );
     assert_contains(notice(&json!(without_store), "storeAway"), &[r#""severity":"alert""#, &command]);
 
     // It may not replace the canary after a cancellation.

@@ -1,11 +1,10 @@
 //! The updates that follow one in which a node lost its data, or may have.
 
-use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::event::{ApprovalGranted, CancelRequested, CheckOutcome, Operation, Spec};
+use esdb_rollout_core::lifecycle::state::{End, State};
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, CheckOutcome};
-use esdb_rollout_core::update::state::{End, State};
 use esdb_rollout_rig::{Rig, put_spec, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
 use serde_json::{Value, json};
@@ -40,7 +39,7 @@ async fn request(rig: &Rig, number: u128, spec: &Spec, options: Value) -> Rig {
     let target = (spec.operation == Operation::Resize).then_some("m6i.xlarge");
     let mut data = json!({ "cluster": "prod", "targetInstanceType": target, "why": number.to_string() });
     data.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());
-    put_spec(&spec, &mut data);
+    put_spec(spec, &mut data);
 
     let waiver = data.as_object_mut().unwrap().remove("waive").map(|waiver| ("CheckWaived", waiver));
     let events = [("UpdateRequested", data)].into_iter().chain(waiver).map(|(kind, data)| NewEvent {

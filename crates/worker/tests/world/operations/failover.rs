@@ -1,6 +1,6 @@
 //! Changes of the leader that go wrong: no other voter can lead, or a voter dies and stays dead.
 
-use esdb_rollout_core::update::event::{CancelRequested, RollbackRequested};
+use esdb_rollout_core::event::{CancelRequested, RollbackRequested};
 use esdb_rollout_rig::Rig;
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 
 use esdb_rollout_core::domain::ids::InstanceId;
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
+use esdb_rollout_core::event::CancelRequested;
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{Fleet, FleetError};
-use esdb_rollout_core::update::event::CancelRequested;
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{SimWorld, World};
@@ -24,7 +24,7 @@ fn forgetful(voters: usize) -> Rig {
 }
 
 async fn current_node(rig: &Rig) -> Option<usize> {
-    let instance = rig.read().await.state().in_hand.as_ref()?.instance.clone();
+    let instance = rig.read().await.state().current.as_ref()?.instance.clone();
     rig.world.with(|w| (0..w.node_count()).find(|n| *w.instance_of(*n) == instance))
 }
 

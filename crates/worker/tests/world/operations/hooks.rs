@@ -1,9 +1,10 @@
 //! Hooks, and the gates that `retry` overrides.
 
-use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::event::{
+    CancelRequested, GateName, Operation, PauseRequested, ResumeRequested, RollbackRequested, Spec,
+};
 use esdb_rollout_core::ports::Expected;
-use esdb_rollout_core::update::event::{CancelRequested, GateName, PauseRequested, ResumeRequested, RollbackRequested};
 use esdb_rollout_rig::{Rig, quick_world, world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_worker::RunResult;
@@ -255,8 +256,7 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
     let rig = Rig::new(quick_world(519));
     let shell = Shell::new(&rig);
     shell.fail(&["drain"]);
-    let mut spec = Spec::default();
-    spec.hold_capacity = true;
+    let spec = Spec { hold_capacity: true, ..Spec::default() };
     start(&rig, &spec).await;
     let _worker = shell.worker(&rig, 0, PROXY);
 
@@ -279,8 +279,7 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_health_check_is_polled_during_every_task() {
-    let mut throttled = Scavenge::default();
-    throttled.throttle_percent = Some(5);
+    let throttled = Scavenge { throttle_percent: Some(5), ..Scavenge::default() };
 
     for spec in [Spec::new(Operation::Scavenge(throttled)), Spec::new(Operation::Reboot), patch()] {
         // Each task keeps its node out of service for long enough to fail three polls.

@@ -2,7 +2,7 @@
 
 use esdb_rollout_core::domain::ids::{NodeName, UpdateId};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
-use esdb_rollout_core::update::plan::Assessment;
+use esdb_rollout_core::plan::Assessment;
 use esdb_rollout_rig::{Snapshot, put_spec, quick_world, request};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::status::Status;
@@ -101,7 +101,7 @@ pub(super) async fn submit(rig: &Rig, spec: Spec, fields: Value) -> Rig {
 /// Approves the gate for a node whose data cannot be verified, and waits for the end.
 async fn approve_and_end(rig: &Rig) -> Snapshot {
     let answers = rig.read_after("ApprovalAwaited").await.state().awaited.as_ref().unwrap().revision;
-    let approval: esdb_rollout_core::update::event::ApprovalGranted =
+    let approval: esdb_rollout_core::event::ApprovalGranted =
         serde_json::from_value(json!({ "answers": answers })).unwrap();
     rig.append(approval.into(), 77).await;
     rig.until_end(LIMIT).await

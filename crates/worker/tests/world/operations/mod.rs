@@ -32,15 +32,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::aggregate::{History, Operation, Spec};
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::event::{Operation, Reason, Run, Spec};
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::Reason;
-use esdb_rollout_core::update::task::Run;
+use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, Snapshot, put_spec};
 use esdb_rollout_sim::world::SimWorld;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout_worker::{AroundNode, Commands, Job, RunResult, Stop, Terms, WorkerError};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -215,7 +214,7 @@ fn patch() -> Spec {
 async fn start(rig: &Rig, spec: &Spec) {
     let resizes = spec.operation == Operation::Resize;
     let mut data = json!({ "cluster": "prod", "targetInstanceType": resizes.then_some("m6i.xlarge") });
-    put_spec(&spec, &mut data);
+    put_spec(spec, &mut data);
     append_request(rig, data).await;
 }
 

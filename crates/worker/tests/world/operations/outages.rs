@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout_core::domain::instance::{ACCEPTS_TAG, InstanceState};
-use esdb_rollout_core::update::event::{CancelRequested, Gate, UpdateRequested};
+use esdb_rollout_core::event::{CancelRequested, Gate, UpdateRequested};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
 use serde_json::{Value, json};
 use tokio::time::sleep;

@@ -1,6 +1,6 @@
 //! A restarted node that denies its peers' calls.
 
-use esdb_rollout_core::update::event::{CancelRequested, ResumeRequested, RollbackRequested};
+use esdb_rollout_core::event::{CancelRequested, ResumeRequested, RollbackRequested};
 use esdb_rollout_rig::quick_world;
 use esdb_rollout_sim::world::Shape;
 
@@ -55,7 +55,8 @@ async fn the_update_parks_after_the_first_such_node_until_it_accepts_a_call() {
     assert_contains(&park.found, &["esdb-1", "unable to fail over", "do not stop the leader"]);
     assert_contains(&park.remedy, &[&format!("`esdb-rollout retry {}`", rig.update)]);
 
-    let status = Account::in_history(rig.update, &*rig.read().await, &Heard::default(), rig.clock.wall());
+    let status =
+        UpdateStatus::in_history(rig.update, &*rig.read().await, &LiveObservations::default(), rig.clock.wall());
     assert_eq!(status.to_string().matches("do not stop the leader").count(), 1, "{status}");
 
     rig.append(ResumeRequested::default().into(), 2).await;

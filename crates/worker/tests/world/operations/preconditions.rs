@@ -7,9 +7,9 @@ use esdb_rollout_core::domain::environment::{AwsAccount, CredentialsState, WRONG
 use esdb_rollout_core::domain::ids::{Address, InstanceId, ProcessId, Revision, UpdateId};
 use esdb_rollout_core::domain::instance::Instance;
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::event::{ApprovalGranted, CancelRequested, RetryRequested, RollbackRequested};
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{CallClass, Clock, ClusterAdmin, Expected, Fleet, FleetError, NodeError, Wanted};
-use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, RetryRequested, RollbackRequested};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use jiff::{SignedDuration, Timestamp};

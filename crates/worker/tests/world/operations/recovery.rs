@@ -1,11 +1,12 @@
 //! Recovery of a task or a write probe after a worker crash, and of an instance that is stopped during a task.
 
-use esdb_rollout_core::aggregate::{Operation, ProbeSpec, Spec};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::event::{
+    CancelRequested, Event, GateName, Operation, Outcome, PauseRequested, ProbeSpec, ResumeRequested, Spec,
+};
+use esdb_rollout_core::lifecycle::state::{Body, Recorded};
 use esdb_rollout_core::ports::Expected;
-use esdb_rollout_core::update::event::{CancelRequested, Event, GateName, Outcome, PauseRequested, ResumeRequested};
-use esdb_rollout_core::update::state::{Body, Recorded};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request, world};
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_views::timeline::Line;
@@ -18,8 +19,7 @@ use super::{
 };
 
 fn slow_scavenge() -> Spec {
-    let mut options = Scavenge::default();
-    options.throttle_percent = Some(1);
+    let options = Scavenge { throttle_percent: Some(1), ..Scavenge::default() };
     Spec::new(Operation::Scavenge(options))
 }
 
@@ -102,7 +102,7 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
         assert_eq!(outcome(&stream), Some(Outcome::Unknown), "{stream}");
         if crashes {
             // The dead worker's command may still be running.
-            assert!(stream.state().in_hand.is_some(), "{stream}");
+            assert!(stream.state().current.is_some(), "{stream}");
         }
 
         // After the resume, the task runs again.
@@ -161,8 +161,7 @@ async fn resume_after_a_write_gap(after_gap: WorkerAfterGap) -> Snapshot {
     let rig = Rig::new(world(534));
     let truth = rig.watch_truth();
     let shell = Shell::new(&rig);
-    let mut spec = Spec::default();
-    spec.probe = Some(ProbeSpec::new(Some(seconds(2))));
+    let spec = Spec { probe: Some(ProbeSpec::new(Some(seconds(2)))), ..Spec::default() };
     start(&rig, &spec).await;
     let mut _worker = shell.worker(&rig, 0, &[]);
 

@@ -3,9 +3,9 @@
 
 use esdb_rollout_core::domain::ids::{InstanceType, Revision};
 use esdb_rollout_core::domain::instance::{ACCEPTS_TAG, TypeInfo};
+use esdb_rollout_core::plan::{Assessment, Waiver};
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{EventLog, Fleet, FleetError};
-use esdb_rollout_core::update::plan::{Assessment, Waiver};
 use esdb_rollout_rig::{put_spec, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::World;

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::InstanceId;
 use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::event::{CancelRequested, Event, OnSilentNode, RollbackRequested, UpdateRequested};
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{Done, Fleet, FleetError};
-use esdb_rollout_core::update::event::{CancelRequested, Event, OnSilentNode, RollbackRequested, UpdateRequested};
 use esdb_rollout_rig::tap::{Kind, tapped};
 use esdb_rollout_rig::{quick_world, request};
 use esdb_rollout_sim::model::Fault;
@@ -179,7 +179,7 @@ async fn the_park_after_the_last_restart_is_a_new_alert() {
     let resize = FailedResize::unresponsive(Rig::new(quick_world(3))).await;
     let rig = &resize.rig;
     let key_in = |stream: &Snapshot| {
-        let account = Account::in_history(rig.update, stream, &Heard::default(), rig.clock.wall());
+        let account = UpdateStatus::in_history(rig.update, stream, &LiveObservations::default(), rig.clock.wall());
         account.problem().expect("there is an alert").key.clone()
     };
     let first_key = key_in(&rig.read().await);

@@ -3,13 +3,11 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use esdb_rollout_core::update::event::{
-    CancelRequested, GateName, OnRestartTimeout, Outcome, PauseRequested, ResumeRequested,
-};
+use esdb_rollout_core::event::{CancelRequested, GateName, OnRestartTimeout, Outcome, PauseRequested, ResumeRequested};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::SimWorld;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout_worker::{RunResult, Terms};
 use tokio::time::sleep;
 
@@ -293,12 +291,14 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     assert_eq!(phase(&stream).as_str(), "selected", "{stream}");
     assert_eq!(shell.runs("patch").len(), 1, "{stream}");
     assert!(!stream.update().node_is_out_of_service());
-    let status = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall()).to_string();
+    let status =
+        UpdateStatus::in_history(rig.update, &stream, &LiveObservations::default(), rig.clock.wall()).to_string();
     assert!(status.contains("on esdb-4 is unknown, so it will be run again"), "{status}");
 
     rig.append(CancelRequested::default().into(), 3).await;
     let stream = rig.until_end(LIMIT).await;
-    let status = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall()).to_string();
+    let status =
+        UpdateStatus::in_history(rig.update, &stream, &LiveObservations::default(), rig.clock.wall()).to_string();
     assert!(status.contains("cancelled after"), "{status}");
     assert!(!status.contains(", paused"), "{status}");
 }

@@ -1,12 +1,11 @@
 //! Scavenges, judged by whether a secret that was deleted before the request is still on each node's disk.
 
-use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_core::update::event::{CancelRequested, Event, Outcome, ScavengeEnded, ScavengeStep};
+use esdb_rollout_core::event::{CancelRequested, Event, Operation, Outcome, ScavengeEnded, ScavengeStep, Spec};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -61,7 +60,7 @@ fn runs(stream: &Snapshot) -> Vec<&ScavengeEnded> {
 }
 
 fn status_text(rig: &Rig, stream: &Snapshot) -> String {
-    Account::in_history(rig.update, stream, &Heard::default(), rig.clock.wall()).to_string()
+    UpdateStatus::in_history(rig.update, stream, &LiveObservations::default(), rig.clock.wall()).to_string()
 }
 
 /// Another party starts a scavenge on a node. Returns its id.
@@ -271,8 +270,7 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
     let rig = cluster("24.10.14.0");
     start_other_scavenge(&rig, 0, 100);
     sleep(seconds(15)).await;
-    let mut options = Scavenge::default();
-    options.threshold = Some(1000);
+    let options = Scavenge { threshold: Some(1000), ..Scavenge::default() };
     let _worker = erase_secret(&rig, options).await;
 
     let stream = rig.until_end(LIMIT).await.assert_completed();
@@ -287,9 +285,7 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_threads_and_a_threshold_of_minus_one_reach_the_server() {
     let rig = cluster("26.0.3");
-    let mut options = Scavenge::default();
-    options.all_chunks = true;
-    options.threads = Some(8);
+    let options = Scavenge { all_chunks: true, threads: Some(8), ..Scavenge::default() };
     let _worker = erase_secret(&rig, options).await;
 
     until_point_is_created(&rig).await;
@@ -305,8 +301,7 @@ async fn the_threads_and_a_threshold_of_minus_one_reach_the_server() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_is_upgraded_during_its_scavenge_pauses_the_update() {
     let rig = cluster("24.10.13.0");
-    let mut options = Scavenge::default();
-    options.throttle_percent = Some(5);
+    let options = Scavenge { throttle_percent: Some(5), ..Scavenge::default() };
     let _worker = erase_secret(&rig, options).await;
 
     rig.until("ScavengeStarted", 1).await;

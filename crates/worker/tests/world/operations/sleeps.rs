@@ -2,11 +2,10 @@
 
 use std::sync::OnceLock;
 
-use esdb_rollout_core::aggregate::ProbeSpec;
 use esdb_rollout_core::domain::ids::StreamName;
+use esdb_rollout_core::event::{Event, ProbeSpec};
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::{AppendError, Appended, Clock, EventLog, ReadError, StoredEvent};
-use esdb_rollout_core::update::event::Event;
 use esdb_rollout_rig::quick_world;
 
 use super::*;

@@ -1,7 +1,7 @@
 //! A stopped voter whose new type is sold out, while the event store needs that voter to record a fallback.
 
 use esdb_rollout_core::domain::instance::InstanceState;
-use esdb_rollout_core::update::event::UpdateRequested;
+use esdb_rollout_core::event::UpdateRequested;
 use esdb_rollout_rig::{quick_world, request};
 
 use super::*;
@@ -28,8 +28,11 @@ async fn the_advice_restores_the_previous_type_and_with_it_the_quorum() {
     let restore = format!(
         "`aws ec2 modify-instance-attribute --region eu-west-1 --instance-id {instance} --instance-type Value=m6i.large`"
     );
-    for heard in [Heard::with_store_away(seconds(180)), Heard::with_denial(seconds(180), "access denied".into())] {
-        let account = Account::in_history(rig.update, &last_read, &heard, rig.clock.wall());
+    for heard in [
+        LiveObservations::with_store_away(seconds(180)),
+        LiveObservations::with_denial(seconds(180), "access denied".into()),
+    ] {
+        let account = UpdateStatus::in_history(rig.update, &last_read, &heard, rig.clock.wall());
         let advice = esdb_rollout_views::steps::marked_lines(&account.status.steps).join("\n");
         assert_contains(advice, &["aws ec2 start-instances", &restore]);
     }

@@ -7,11 +7,9 @@ use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::{Address, InstanceId};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::domain::membership::Gossip;
+use esdb_rollout_core::event::{CancelRequested, PauseRequested, ResumeRequested, RetryRequested, RollbackRequested};
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError};
-use esdb_rollout_core::update::event::{
-    CancelRequested, PauseRequested, ResumeRequested, RetryRequested, RollbackRequested,
-};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::world::Shape;
 use esdb_rollout_views::status::Status;

@@ -1,9 +1,8 @@
 //! What a paused update, or one outside its window, keeps and what it undoes.
 
-use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_core::update::event::{PauseRequested, ResumeRequested};
+use esdb_rollout_core::event::{Operation, PauseRequested, ResumeRequested, Spec};
 use esdb_rollout_rig::{Rig, put_spec, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;

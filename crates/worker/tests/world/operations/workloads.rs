@@ -1,6 +1,6 @@
 //! Projections and persistent subscriptions after a leader change.
 
-use esdb_rollout_core::update::event::{CancelRequested, Event, PauseRequested};
+use esdb_rollout_core::event::{CancelRequested, Event, PauseRequested};
 use esdb_rollout_rig::quick_world;
 use esdb_rollout_sim::world::Consumer;
 
@@ -33,7 +33,7 @@ fn names_in(message: &str) -> Option<&str> {
 /// The verdict, followed by the notices about workloads without their remedies.
 async fn result(rig: &Rig) -> Vec<String> {
     let stream = rig.until_end(LIMIT).await;
-    let account = Account::in_history(rig.update, &stream, &Heard::default(), rig.clock.wall());
+    let account = UpdateStatus::in_history(rig.update, &stream, &LiveObservations::default(), rig.clock.wall());
 
     let mut result = vec![stream.verdict().to_owned()];
     for notice in &account.status.notices {

@@ -1,6 +1,6 @@
 //! The plan digest hashes reworded findings in their released wording, so that a released digest still matches.
 
-use esdb_rollout_core::update::event::UpdatePlanned;
+use esdb_rollout_core::event::UpdatePlanned;
 use sha2::{Digest, Sha256};
 
 use super::*;

@@ -1,11 +1,10 @@
 //! The verdicts of checks whose input is missing, or is inferred from other facts.
 
-use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::auto_scaling::{AttachedVolume, GroupAccess, LaunchSource};
 use esdb_rollout_core::domain::capacity::{ReservationInspection, WantedPlace};
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_worker::NoCommands;
-use esdb_rollout_worker::{Neighbours, preview, resolve_spec};
+use esdb_rollout_core::event::{Operation, Spec};
+use esdb_rollout_worker::{Neighbours, NoCommands, preview, resolve_spec};
 
 use super::*;
 
@@ -128,8 +127,7 @@ async fn assess_in_a_group(spec: &Spec, request: UpdateRequested, alter: fn(&mut
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_missing_database_volume_refuses_the_plan_and_a_missing_launch_type_or_platform_warns() {
-    let mut spec = Spec::default();
-    spec.hold_capacity = true;
+    let spec = Spec { hold_capacity: true, ..Spec::default() };
     let complete = assess_in_a_group(&spec, request("r6i.large"), |_| {}).await;
     let sparse =
         assess_in_a_group(&spec, request("r6i.large"), |h| h.fleet = Arc::new(SparseEc2(h.fleet.clone()))).await;

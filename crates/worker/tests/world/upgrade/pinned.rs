@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::update::History;
 use esdb_rollout_views::screen::Form;
 use esdb_rollout_views::timeline;
-use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -52,7 +52,10 @@ fn the_status_of_every_prefix_and_each_history_stay_the_same() {
             let mut history = History::default();
             for event in &events {
                 history.push(decode(event, Moment::default()));
-                hash.update(json!(Account::in_history(update, &history, &Heard::default(), event.created)).to_string());
+                hash.update(
+                    json!(UpdateStatus::in_history(update, &history, &LiveObservations::default(), event.created))
+                        .to_string(),
+                );
             }
             assert_eq!(history.state().broken, None, "{release}/{file}");
             hash.update(timeline::screen(&history, Form::Full).to_string());

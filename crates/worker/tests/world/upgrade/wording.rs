@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent, StoredEvent};
+use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, request};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::timeline::Line;

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::History;
 use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
@@ -11,6 +10,7 @@ use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::foreground::Ending;
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
+use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_views::status::Status;
 use esdb_rollout_worker::ClusterPoller;

@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::{ClusterName, InstanceId, Revision, UpdateId, WorkerName};
+use esdb_rollout_core::event::{AssignedBecause, CancelRequested, Event, WorkerAssigned};
+use esdb_rollout_core::lifecycle::state::{End, State};
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{AssignedBecause, CancelRequested, Event, WorkerAssigned};
-use esdb_rollout_core::update::state::{End, State};
 use esdb_rollout_sim::model::{Fault, Write};
 use esdb_rollout_worker::{Limits, REVIEW_STREAM, REVIEWED, Stop, Worker, WorkerError};
 use serde_json::json;

@@ -2,7 +2,6 @@
 
 use super::recheck::changed_during_the_question;
 use super::{Control, Outcome, Question, Silence};
-use crate::aggregate::follow_up::Meaning;
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::app::steer::{SteeringCommand, approval};
@@ -16,11 +15,12 @@ use crate::cli::output::status::expect_offers;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::reason::FROZEN;
-use crate::update::event::ResumeRequested;
-use crate::update::state::State;
+use crate::event::ResumeRequested;
+use crate::lifecycle::state::State;
+use crate::update::follow_up::Meaning;
 use crate::views::frame::Steps;
 use crate::views::screen::Screen;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::views::why::held_by_a_person;
 
 /// What an answer to `resume` relies on.
@@ -126,7 +126,7 @@ impl Control<'_> {
     }
 
     /// The screen of `status`, for a question. Its poll never prompts for credentials.
-    async fn frame(&self, tracked: &Tracked, heard: &Heard) -> Screen {
+    async fn frame(&self, tracked: &Tracked, heard: &LiveObservations) -> Screen {
         let polls = self.polls();
         let poll = async { polls.poll(tracked.cluster()?, tracked.members()).await };
         let freezes = ActiveFreezes::read(tracked.cluster(), self.log, self.clock);
@@ -164,7 +164,7 @@ impl Control<'_> {
         let runs_here = self.cluster_to_run(&shown).await.is_some();
         let question = Question {
             // A missing worker would take the place of the gate as the cause.
-            screen: self.frame(&shown.subject, &Heard::default()).await,
+            screen: self.frame(&shown.subject, &LiveObservations::default()).await,
             shows_the_nodes: true,
             action: "Approve".to_owned(),
             runs_here,

@@ -2,7 +2,6 @@
 //! the user may not mean: for a cluster that they did not name, or one that would only cancel an update.
 
 use super::{Accepted, Control, Outcome, Question, Silence, preview, risk};
-use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Verb};
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::cli::commands::steer::follow_up::{RetryStage, carry_out, describe, resolve, start_without_waiting};
@@ -10,6 +9,7 @@ use crate::cli::commands::steer::headline;
 use crate::cli::named::Selection;
 use crate::cli::output::print::{note, note_screen};
 use crate::domain::ids::UpdateId;
+use crate::update::follow_up::{FollowUp, Instruction, Meaning, Verb};
 use crate::views::plain;
 use crate::views::screen::{Screen, Text};
 

@@ -15,7 +15,6 @@ mod runner;
 
 use tokio::sync::Mutex;
 
-use crate::aggregate::follow_up::Meaning;
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
@@ -32,8 +31,9 @@ use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::wire::Adapters;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::Event;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Event;
+use crate::update::follow_up::Meaning;
 use crate::views::current_node::last_known;
 use crate::views::hearing::Hearing;
 use crate::views::plain;
@@ -118,7 +118,7 @@ impl Control<'_> {
     }
 
     fn polls(&self) -> ClusterPolls<'_> {
-        ClusterPolls { config: &self.config, clients: Some(&Adapters), clock: self.clock }
+        ClusterPolls { config: self.config, clients: Some(&Adapters), clock: self.clock }
     }
 
     /// Neither `--yes` nor pending input is an answer. Such input may be the rest of a pasted block.

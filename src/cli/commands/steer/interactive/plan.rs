@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Control, or_no_offer};
-use crate::aggregate::follow_up::FollowUp;
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::app::follow_up_plan::{Outlook, PlannedFollowUp, is_about_aws_access};
@@ -13,8 +12,9 @@ use crate::app::plan::{PlanTarget, plan_follow_up};
 use crate::app::unfinished::unfinished_update;
 use crate::app::validation::KnownCommands;
 use crate::cli::wire::{fleet_without_prompt, handle, identify_own_machine, neighbours};
+use crate::event::Reason;
 use crate::ports::{Clock, SystemClock};
-use crate::update::event::Reason;
+use crate::update::follow_up::FollowUp;
 use crate::views::plain;
 use crate::views::plan::PlanView;
 
@@ -68,7 +68,7 @@ impl Control<'_> {
         let own_machine = identify_own_machine(&fleet).await?;
         let handle = handle(cluster, fleet.running_on(own_machine))?;
 
-        let target = PlanTarget { cluster: &handle, neighbours: &neighbours(&self.config, name) };
+        let target = PlanTarget { cluster: &handle, neighbours: &neighbours(self.config, name) };
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
         Ok(plan_follow_up(follow_up, &KnownCommands::of_client(self.config), target, self.log, &clock).await)
     }

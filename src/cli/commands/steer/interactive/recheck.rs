@@ -5,13 +5,13 @@
 use anyhow::anyhow;
 
 use super::Control;
-use crate::aggregate::follow_up::Meaning;
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::app::tracked::Tracked;
 use crate::domain::ids::UpdateId;
-use crate::update::event::Event;
-use crate::update::state::{Body, Recorded};
+use crate::event::Event;
+use crate::lifecycle::state::{Body, Recorded};
+use crate::update::follow_up::Meaning;
 
 impl Control<'_> {
     /// Reads the subject of the command that was `shown` again, and returns what the command means now.

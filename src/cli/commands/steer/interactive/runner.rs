@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use super::{Control, or_no_offer};
-use crate::aggregate::follow_up::Meaning;
 use crate::app::admissions::recent_admissions;
 use crate::app::follow_up::Resolved;
 use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
 use crate::cli::commands::steer::{POLL_INTERVAL, RESPONSE_TIMEOUT, is_apply_gone};
 use crate::domain::ids::ClusterName;
+use crate::event::{Event, UpdateRequested};
 use crate::foreground::is_paused_by_an_operator;
-use crate::update::event::{Event, UpdateRequested};
-use crate::update::state::{Recorded, State};
+use crate::lifecycle::state::{Recorded, State};
+use crate::update::follow_up::Meaning;
 use crate::views::hearing::Hearing;
-use crate::views::trouble::Heard;
+use crate::views::trouble::LiveObservations;
 use crate::worker::listen;
 use crate::worker::session::Heartbeats;
 
@@ -80,8 +80,8 @@ impl Control<'_> {
     }
 
     /// The state of the lease holder. If the lease of an `apply` is about to expire, waits for that or a heartbeat.
-    pub(super) async fn holder_after_expiry(&self, state: &State) -> Heard {
-        let Some(holder) = &state.holder else { return Heard::default() };
+    pub(super) async fn holder_after_expiry(&self, state: &State) -> LiveObservations {
+        let Some(holder) = &state.holder else { return LiveObservations::default() };
 
         let mut last = self.holder.lock().await;
         last.take_if(|monitor| monitor.incarnation() != holder.incarnation);

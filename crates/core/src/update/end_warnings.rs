@@ -1,0 +1,41 @@
+//! The warnings about what an update leaves unresolved at its end.
+
+use super::{Update, Warning};
+use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
+
+impl Warning {
+    pub fn new(code: Code, node: NodeName, message: String) -> Self {
+        Self { code: code.as_str(), node, message }
+    }
+}
+
+impl Update {
+    /// The node whose priority may still be changed, and its original priority.
+    pub(super) fn changed_priority(&self) -> Option<(NodeName, i32)> {
+        if let Some(current) = &self.state.current
+            && let Some(lowered) = current.lowered
+        {
+            return Some((current.node.clone(), lowered.original));
+        }
+        self.canary.priority.as_ref().map(|change| (change.node.clone(), change.original))
+    }
+
+    /// Adds the warnings of a final event. `changed_priority` is from before that event, which clears the current node.
+    pub(super) fn note_end_warnings(&mut self, changed_priority: Option<(NodeName, i32)>) {
+        for node in self.data_losses.own_doubts.keys() {
+            let message = format!(
+                "cannot confirm that {node} kept its data; check that its volume is mounted (findmnt), and compare its \
+                 database size with the other nodes'"
+            );
+            self.warnings.push(Warning::new(Code::DATA_UNKNOWN, node.clone(), message));
+        }
+        if let Some((node, original)) = changed_priority {
+            let message = format!(
+                "the priority of {node} was not restored; if the node responds again without a restart, set it as an \
+                 admin: POST /admin/node/priority/{original}"
+            );
+            self.warnings.push(Warning::new(Code::PRIORITY_NOT_RESTORED, node, message));
+        }
+    }
+}

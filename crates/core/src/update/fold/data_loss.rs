@@ -1,0 +1,62 @@
+//! The data losses and doubts that no operator has reviewed. Each plan lists those of all earlier updates, so the next
+//! update needs to read only the last one that was planned.
+
+use std::collections::BTreeMap;
+
+use super::Folded;
+use crate::domain::catch_up::DataKept;
+use crate::domain::data_loss::{DataDoubt, DataLoss, Unreviewed};
+use crate::domain::ids::{NodeName, UpdateId};
+use crate::event::{Event, GateName, UpdatePlanned};
+use crate::lifecycle::state::State;
+use crate::update::Update;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::update) struct DataLosses {
+    /// The findings of earlier updates, until an operator retries this update at their gate.
+    pub earlier: Unreviewed,
+    /// The losses of this update, until an operator retries it while it is on hold.
+    own: BTreeMap<NodeName, jiff::Timestamp>,
+    /// The doubts of this update, until an operator approves at the gate `dataUnknown`.
+    pub own_doubts: BTreeMap<NodeName, jiff::Timestamp>,
+    is_on_hold: bool,
+}
+
+impl DataLosses {
+    /// Folds one event. `state` must already include it. `retried` is the gate that the event overrides.
+    pub fn evolve(&mut self, folded: Folded<'_>, state: &State, retried: Option<GateName>) {
+        match folded.event {
+            Some(Event::UpdatePlanned(UpdatePlanned { details: Some(planned), .. })) => {
+                self.earlier = Unreviewed { losses: planned.data_losses.clone(), doubts: planned.data_doubts.clone() };
+            }
+            Some(Event::CaughtUp(e)) if e.data_kept.kept != DataKept::Yes && state.member(&e.node).is_some() => {
+                let findings = if e.data_kept.kept == DataKept::No { &mut self.own } else { &mut self.own_doubts };
+                findings.insert(e.node.clone(), folded.recorded.at);
+            }
+            // An approval after the end is refused.
+            Some(Event::ApprovalGranted(_)) if state.end.is_none() && state.broken.is_none() => {
+                self.own_doubts.retain(|node, _| state.data_unknown.iter().any(|(_, unknown)| unknown == node));
+            }
+            _ if retried == Some(GateName::DataLoss) => self.earlier = Unreviewed::default(),
+            _ if self.is_on_hold && state.failure.is_none() => self.own.clear(),
+            _ => {}
+        }
+        self.is_on_hold = state.held();
+    }
+}
+
+impl Update {
+    /// The findings that bind the next update, with each node's latest loss and doubt. `id` is this update's id.
+    pub fn unreviewed_data_losses(&self, id: UpdateId) -> Unreviewed {
+        let DataLosses { earlier, own, own_doubts, .. } = &self.data_losses;
+        let Unreviewed { mut losses, mut doubts } = earlier.clone();
+
+        losses.retain(|loss| !own.contains_key(&loss.node));
+        losses.extend(own.iter().map(|(node, at)| DataLoss { node: node.clone(), update: id, at: *at }));
+
+        doubts.retain(|doubt| !own_doubts.contains_key(&doubt.node));
+        doubts.extend(own_doubts.iter().map(|(node, at)| DataDoubt { node: node.clone(), update: id, at: *at }));
+
+        Unreviewed { losses, doubts }
+    }
+}

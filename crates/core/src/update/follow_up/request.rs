@@ -1,0 +1,148 @@
+//! Builds the request for a follow-up: a new update that retries or rolls back an earlier one.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+
+use super::retry_reason::retry_reason;
+use super::{Instruction, Recent, RecentUpdate, Refusal, is_completed};
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::event::operation::wanted_text;
+use crate::event::{Operation, ResumedNode, Spec, UpdateRequested};
+use crate::lifecycle::state::State;
+
+/// A request that retries or undoes an earlier update. It keeps that update's operation and options, but not its
+/// waivers.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FollowUp {
+    pub request: UpdateRequested,
+    /// A request to cancel first. It has no worker, so it cannot be superseded.
+    pub withdraws: Option<UpdateId>,
+}
+
+impl FollowUp {
+    /// Repeats an ended update. The plan digest and the superseded update do not carry over. A start time that has not
+    /// passed does, except to an undo.
+    pub(super) fn retry<'a>(
+        ended: RecentUpdate<'a>,
+        recent: Recent<'a>,
+        instruction: &Instruction,
+        now: Timestamp,
+    ) -> Result<Self, Refusal> {
+        let state = ended.state();
+        let spec = ended.update.spec();
+        let request = state.request.as_ref().ok_or(Refusal::UnreadableRequest)?;
+        if let Some(mistake) = ended.update.request_mistakes().into_iter().next() {
+            return Err(Refusal::InvalidRequest(mistake));
+        }
+        if is_completed(ended) {
+            return Err(Refusal::Completed);
+        }
+
+        let not_before = if spec.rolls_back.is_none() { request.not_before.filter(|at| *at > now) } else { None };
+        let mut request =
+            UpdateRequested { not_before, ..inherited(request, instruction, retry_reason(ended, recent)) };
+
+        let mut resumes = request.resumes.take().unwrap_or_default();
+        // After a resize, a node's instance type shows that it is done. Other operations leave no visible trace, so the
+        // request lists the finished nodes.
+        if spec.operation != Operation::Resize {
+            mark_finished_nodes(&mut resumes, state);
+            // Older requests could list fallback types for operations that never use them.
+            request.fallback_types = None;
+        }
+        // A scavenge starts again with every node. An older worker would skip the listed ones.
+        if !resumes.is_empty() && !matches!(spec.operation, Operation::Scavenge(_)) {
+            request.resumes = Some(resumes);
+        }
+
+        Ok(Self { request, withdraws: None })
+    }
+
+    /// Returns the nodes of a resize to their previous types. It supersedes a resize that is unfinished.
+    ///
+    /// With `in_window` it is still an ordinary request, so older workers also accept it and respect the window.
+    pub(super) fn undo(resize: RecentUpdate<'_>, in_window: bool, instruction: &Instruction) -> Result<Self, Refusal> {
+        let state = resize.state();
+        if !resize.update.spec().operation.is_reversible() {
+            return Err(Refusal::Irreversible);
+        }
+        let original = state.request.as_ref().ok_or(Refusal::NothingChanged)?;
+        if in_window && original.window.is_none() {
+            return Err(Refusal::NoWindow);
+        }
+        let types = previous_types(state);
+        let target = wanted_text(&types).ok_or(Refusal::NothingChanged)?;
+
+        let request = UpdateRequested {
+            spec: Spec { rolls_back: Some(resize.id), ..original.spec.inherited_by_rollback() },
+            target_instance_type: Some(target),
+            nodes: Some(types.into_iter().map(|(node, _)| node).collect()),
+            fallback_types: None,
+            window: if in_window { original.window.clone() } else { None },
+            supersedes: state.end.is_none().then_some(resize.id),
+            resumes: None,
+            ..inherited(original, instruction, format!("rollback of {}", resize.id))
+        };
+        Ok(Self { request, withdraws: None })
+    }
+
+    /// Replaces an undo that waits for its window with one that does not.
+    pub(super) fn immediate(undo: RecentUpdate<'_>, instruction: &Instruction) -> Result<Self, Refusal> {
+        let waiting = undo.state().request.as_ref().ok_or(Refusal::UnreadableRequest)?;
+        let is_picked_up = undo.state().holder.is_some();
+        let superseded = if is_picked_up { undo.id } else { waiting.supersedes.unwrap_or(undo.id) };
+        let request = UpdateRequested {
+            window: None,
+            supersedes: Some(superseded),
+            ..inherited(waiting, instruction, format!("rollback of {}", undo.original()))
+        };
+        Ok(Self { request, withdraws: (!is_picked_up).then_some(undo.id) })
+    }
+}
+
+/// Marks each node that the update has finished as done, and adds it to `resumes` if it is missing.
+fn mark_finished_nodes(resumes: &mut Vec<ResumedNode>, state: &State) {
+    for node in state.results.keys().filter(|node| state.is_finished(node)) {
+        match resumes.iter_mut().find(|resumed| resumed.node == *node) {
+            Some(resumed) => resumed.done = true,
+            None => resumes.push(ResumedNode {
+                node: node.clone(),
+                done: true,
+                original_priority: None,
+                spent_seconds: None,
+            }),
+        }
+    }
+}
+
+/// The nodes that an undo of `resize` selects, each with its type before the resize.
+fn previous_types(resize: &State) -> Vec<(NodeName, InstanceType)> {
+    let mut changed: BTreeSet<&NodeName> = resize.left_changed().collect();
+    if resize.end.is_none() {
+        if let Some(current) = &resize.current {
+            changed.insert(&current.node);
+        }
+        if !changed.is_empty() {
+            // More nodes may be resized before the update ends, so include them all. The undo skips unchanged nodes.
+            changed.extend(resize.remaining());
+        }
+    }
+
+    changed
+        .into_iter()
+        .filter_map(|node| resize.member(node).map(|member| (node.clone(), member.old_type.clone())))
+        .collect()
+}
+
+/// The options that every follow-up keeps.
+fn inherited(earlier: &UpdateRequested, instruction: &Instruction, default_reason: String) -> UpdateRequested {
+    UpdateRequested {
+        plan_digest: None,
+        not_before: None,
+        supersedes: None,
+        by: instruction.by.clone(),
+        why: Some(instruction.why.clone().unwrap_or(default_reason)),
+        ..earlier.clone()
+    }
+}
