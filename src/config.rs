@@ -88,7 +88,7 @@ impl LoginSource {
             ErrorKind::FileTooLarge => bad(format!("more than {} MiB", text::MAX_FILE_MIB), "correct the path"),
             _ => bad(text::unreadable(&error), "correct `credentials_file`, or create the file with mode 0600"),
         })?;
-        let text = text::decode(bytes).map_err(|found| bad(found, text::REMEDY))?;
+        let text = text::decode(&bytes).map_err(|found| bad(found, text::REMEDY))?;
 
         let line = text.trim_end_matches(['\r', '\n']);
         // A user name never starts with a quote, so these quotes enclose the whole line.

@@ -17,7 +17,7 @@ impl Config {
     pub fn load(overrides: &Overrides) -> Result<Self, ConfigError> {
         let path = overrides.file.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_FILE));
         let mut config = match text::read(&path) {
-            Ok(bytes) => Self::decode(&path, bytes)?,
+            Ok(bytes) => Self::decode(&path, &bytes)?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
             Err(error) => {
                 let remedy =
@@ -30,7 +30,7 @@ impl Config {
     }
 
     /// Parses the bytes of a configuration file, in any supported encoding.
-    fn decode(file: &Path, bytes: Vec<u8>) -> Result<Self, ConfigError> {
+    fn decode(file: &Path, bytes: &[u8]) -> Result<Self, ConfigError> {
         let text =
             text::decode(bytes).map_err(|found| ConfigError::unreadable_file(file, "text", found, text::REMEDY))?;
         Self::parse(file, &text)

@@ -45,38 +45,17 @@ pub(crate) fn read_limited(
     Ok(bytes)
 }
 
-/// Decodes the contents of a file as UTF-8 or UTF-16.
+/// Decodes the contents of a file as UTF-8, or as its byte-order mark says.
 ///
 /// # Errors
 /// Returns a description of the encoding problem. It quotes none of the contents, which may be secret.
-pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, String> {
-    match bytes.as_slice() {
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
-        // UTF-16 without a byte-order mark. The first character is ASCII, so its zero byte shows the byte order.
-        [1..=u8::MAX, 0, ..] => decode_utf16(&bytes, u16::from_le_bytes),
-        [0, 1..=u8::MAX, ..] => decode_utf16(&bytes, u16::from_be_bytes),
-        _ => decode_utf8(bytes),
-    }
-}
-
-fn decode_utf16(bytes: &[u8], code_unit: fn([u8; 2]) -> u16) -> Result<String, String> {
-    let (pairs, odd_byte) = bytes.as_chunks::<2>();
-    let code_units: Vec<u16> = pairs.iter().map(|pair| code_unit(*pair)).collect();
-    match String::from_utf16(&code_units) {
-        Ok(text) if odd_byte.is_empty() && !text.contains('\0') => Ok(text),
-        _ => Err("invalid UTF-16".to_owned()),
-    }
-}
-
-fn decode_utf8(bytes: Vec<u8>) -> Result<String, String> {
-    match String::from_utf8(bytes) {
-        Ok(text) => Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text)),
-        Err(error) => {
-            let valid_part = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-            let line = valid_part.iter().filter(|byte| **byte == b'\n').count() + 1;
-            Err(format!("line {line} in another encoding"))
-        }
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, String> {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    // UTF-32, and UTF-16 without a mark, decode to text with zero bytes.
+    let is_wrong = |c: char| c == '\0' || (is_malformed && c == char::REPLACEMENT_CHARACTER);
+    match text.lines().position(|line| line.contains(is_wrong)) {
+        Some(index) => Err(format!("line {} in another encoding", index + 1)),
+        None => Ok(text.into_owned()),
     }
 }
 
@@ -107,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn decodes_utf8_and_utf16_with_or_without_a_byte_order_mark() {
+    fn decodes_utf8_and_marked_utf16() {
         let text = "a = \"ü€😀\"\r\n";
         let units = |of: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(of).collect::<Vec<u8>>();
         let (le, be) = (units(u16::to_le_bytes), units(u16::to_be_bytes));
@@ -117,15 +96,17 @@ mod tests {
             marked(&[0xef, 0xbb, 0xbf], text.as_bytes()),
             marked(&[0xff, 0xfe], &le),
             marked(&[0xfe, 0xff], &be),
-            le.clone(),
-            be,
         ];
         for bytes in table {
-            assert_eq!(decode(bytes.clone()).as_deref(), Ok(text), "{bytes:x?}");
+            assert_eq!(decode(&bytes).as_deref(), Ok(text), "{bytes:x?}");
         }
-        assert_eq!(decode(Vec::new()).as_deref(), Ok(""));
-        assert_eq!(decode(b"a = 1\nb = \"\xfc\"".to_vec()), Err("line 2 in another encoding".to_owned()));
-        assert_eq!(decode(marked(&[0xff, 0xfe], &le[..3])), Err("invalid UTF-16".to_owned()));
-        assert!(decode(b"\xff\xfe\0\0a\0\0\0".to_vec()).is_err(), "UTF-32");
+        assert_eq!(decode(b"").as_deref(), Ok(""));
+        assert_eq!(decode(b"a = 1\nb = \"\xfc\""), Err("line 2 in another encoding".to_owned()));
+
+        let utf32 = b"\xff\xfe\0\0a\0\0\0";
+        let truncated = marked(&[0xff, 0xfe], &le[..3]);
+        for bytes in [&le[..], &be, utf32, &truncated] {
+            assert_eq!(decode(bytes), Err("line 1 in another encoding".to_owned()), "{bytes:x?}");
+        }
     }
 }

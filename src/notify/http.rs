@@ -66,7 +66,7 @@ pub(super) struct HttpReceiver {
 fn secret(file: &Path) -> Result<String, NotTaken> {
     let bad = |found: String| NotTaken::later(format!("{}: {found}", file.display()));
     let bytes = text::read(file).map_err(|error| bad(error.to_string()))?;
-    let text = text::decode(bytes).map_err(|found| bad(format!("{found}; {}", text::REMEDY)))?;
+    let text = text::decode(&bytes).map_err(|found| bad(format!("{found}; {}", text::REMEDY)))?;
     match text.trim() {
         "" => Err(bad("expected one line with the secret, but the file is empty".into())),
         line if line.contains(char::is_whitespace) => {

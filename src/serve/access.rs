@@ -71,7 +71,7 @@ impl Access {
                  read"
             )
         })?;
-        let text = text::decode(bytes).map_err(|found| format!("--tokens {file}: {found}; {}", text::REMEDY))?;
+        let text = text::decode(&bytes).map_err(|found| format!("--tokens {file}: {found}; {}", text::REMEDY))?;
         let tokens = parse_tokens(&text).map_err(|error| format!("--tokens {file}: {error}"))?;
         Ok(Self { tokens })
     }

@@ -285,8 +285,7 @@ fn setup_names_what_is_wrong_with_a_ca_file() {
     let fixture = Fixture::with_shape(Shape::default(), Some(|_, ip| vec![ip]));
     let root = generate_simple_self_signed([]).unwrap().cert;
     for (contents, expected) in [
-        (&root.der()[..], "openssl x509 -inform DER -in ca.pem"),
-        (b"\x30\x82\x09\x00\x02\x01\x03\x30", "openssl pkcs12 -nokeys -in ca.pem"),
+        (&root.der()[..], "bytes without a PEM certificate"),
         (root.pem().as_bytes(), "the node omits its intermediate certificate"),
     ] {
         fixture.write("ca.pem", contents);

@@ -1,6 +1,5 @@
 //! Creates the SDK's clients and connects them to their credentials.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use aws_sdk_ec2::Client;
 use aws_sdk_ec2::config::SharedCredentialsProvider;
 use jiff::Timestamp;
 use tokio::sync::watch;
+use url::{Host, Url};
 
 use super::AwsConfig;
 use super::credentials::CredentialsCache;
@@ -272,12 +272,11 @@ fn services(config: &AwsConfig, mut shared: aws_config::SdkConfig, clock: &Serve
 /// Whether a URL points to loopback, where a simulator listens. Any other host may be real AWS, because each partition
 /// has its own domain and users add proxies and private names.
 pub(super) fn is_this_machine(url: &str) -> bool {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let host = match authority.strip_prefix('[') {
-        Some(bracketed) => bracketed.split(']').next(),
-        None => authority.split(':').next(),
-    };
-    let host = host.unwrap_or_default();
-    host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    let Ok(url) = Url::parse(url) else { return false };
+    match url.host() {
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(Host::Ipv6(ip)) => ip.is_loopback(),
+        None => false,
+    }
 }

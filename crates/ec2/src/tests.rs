@@ -867,6 +867,7 @@ async fn a_worker_runs_on_no_instance_of_a_simulated_endpoint() {
         "https://ec2.internal.example",
         "http://10.0.1.5:8080",
         "http://proxy/127.0.0.1",
+        "http://localhost:x@ec2.internal.example",
         "https://127.0.0.1.example.org",
     ] {
         assert!(!fleet(real).await.is_moved(), "{real} may lead to the same instances");

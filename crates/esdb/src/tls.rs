@@ -10,7 +10,6 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::config::{ClientConfigError, chain};
-use esdb_rollout_core::domain::words::shell_word;
 
 /// The size limit for a CA file. A bundle of all public CAs is about 250 kB.
 const MAX_CA_FILE_BYTES: u64 = 4 << 20;
@@ -50,53 +49,21 @@ fn read(path: &Path) -> Result<RootCertStore, ClientConfigError> {
         return Err(bad(format!("a file larger than the limit of {} MiB", MAX_CA_FILE_BYTES >> 20), "check the path"));
     }
 
-    if let Some(OtherFormat { name, command }) = other_format(&bytes) {
-        let remedy = format!("convert it: `openssl {command} -in {} -out converted-ca.pem`", shell_word(&shown));
-        return Err(bad(format!("a file in {name} format"), &remedy));
-    }
     // If the file starts with a byte-order mark, both this parser and the `eventstore` crate silently skip the first
     // certificate.
-    if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, ..] | [0, ..] = bytes.as_slice() {
+    if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = bytes.as_slice() {
         return Err(bad("UTF-16, or a byte-order mark".into(), "save it as plain ASCII, or as UTF-8 without a mark"));
     }
 
-    let certificates = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>().map_err(|_| {
-        bad(
-            "invalid certificate encoding".into(),
-            "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----)",
-        )
-    })?;
+    let remedy = "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----), not its key; openssl converts \
+                  DER, PKCS#7 and PKCS#12 files";
+    // The parser's error can quote a line, which may be that of a key.
+    let certificates = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
+    let certificates = certificates.map_err(|_| bad("invalid PEM".into(), remedy))?;
     if certificates.is_empty() {
-        return Err(bad(
-            format!("{} bytes without a certificate", bytes.len()),
-            "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----), not its key or DER",
-        ));
+        return Err(bad(format!("{} bytes without a PEM certificate", bytes.len()), remedy));
     }
     root_store(certificates).map_err(|found| bad(found, "provide the CA's X.509 certificates"))
-}
-
-/// A format other than PEM certificates, in which CAs are exported.
-struct OtherFormat {
-    name: &'static str,
-    /// The OpenSSL command that reads it.
-    command: &'static str,
-}
-
-fn other_format(bytes: &[u8]) -> Option<OtherFormat> {
-    if bytes.starts_with(b"-----BEGIN PKCS7") {
-        return Some(OtherFormat { name: "PKCS#7", command: "pkcs7 -print_certs" });
-    }
-
-    // The binary formats are ASN.1 sequences. Each starts with another sequence, the version 3, or an object
-    // identifier.
-    let [0x30, length @ 0x80..=0x84, rest @ ..] = bytes else { return None };
-    let content = rest.get(usize::from(length - 0x80)..)?;
-    match content {
-        [0x30, ..] => Some(OtherFormat { name: "DER", command: "x509 -inform DER" }),
-        [0x02, 0x01, 0x03, ..] => Some(OtherFormat { name: "PKCS#12", command: "pkcs12 -nokeys" }),
-        [0x06, ..] => Some(OtherFormat { name: "PKCS#7", command: "pkcs7 -inform DER -print_certs" }),
-        _ => None,
-    }
 }
 
 /// Fails unless every certificate is valid as a root.

@@ -16,15 +16,7 @@ pub(super) struct Parameters(Vec<(String, String)>);
 
 impl Parameters {
     pub(super) fn parse(form: &[u8]) -> Parameters {
-        let mut fields = Vec::new();
-        for field in form.split(|&byte| byte == b'&').filter(|field| !field.is_empty()) {
-            let (name, value) = match field.iter().position(|&byte| byte == b'=') {
-                Some(at) => (decode(&field[..at]), decode(&field[at + 1..])),
-                None => (decode(field), String::new()),
-            };
-            fields.push((name, value));
-        }
-        Parameters(fields)
+        Parameters(form_urlencoded::parse(form).into_owned().collect())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -84,12 +76,6 @@ impl Parameters {
         let Some(value) = self.get(name) else { return Ok(None) };
         value.parse().map(Some).map_err(|_| fault("InvalidParameterValue", format!("Invalid value for {name}.")))
     }
-}
-
-/// Decodes a name or value of a form. A `%` that starts no valid escape is kept.
-fn decode(encoded: &[u8]) -> String {
-    let with_spaces = Vec::from_iter(encoded.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }));
-    percent_encoding::percent_decode(&with_spaces).decode_utf8_lossy().into_owned()
 }
 
 /// Returns the error for a filter that an action does not support.

@@ -5,20 +5,10 @@ use std::time::Duration;
 
 /// Parses a duration such as `90`, `90s`, `15m`, `1h30m` or `2d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let text = &*text.trim().to_lowercase();
-    let (number, unit) = match text.strip_suffix(['s', 'm', 'h']) {
-        Some(number) => (number, &text[number.len()..]),
-        None => (text, "s"),
-    };
-    let factor = match unit {
-        "h" => 3600.0,
-        "m" => 60.0,
-        _ => 1.0,
-    };
-
-    let seconds = match f64::from_str(number) {
-        Ok(number) => Some(number * factor),
-        Err(_) => span(text).map(|span| span.as_secs_f64()),
+    let text = text.trim().to_lowercase();
+    let seconds = match f64::from_str(&text) {
+        Ok(seconds) => Some(seconds),
+        Err(_) => span(&text).map(|span| span.as_secs_f64()),
     };
     match seconds {
         Some(seconds) if seconds.is_finite() && (0.0..1e9).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
@@ -43,9 +33,15 @@ mod tests {
         let id = "6f1c2a34-0000-4000-8000-000000000001";
         assert_eq!(update_id(id), update_id(&format!("clusterUpdate-{id}")));
         assert!(update_id("prod").unwrap_err().contains("list"));
-        for (text, seconds) in
-            [("90", 90.0), ("1.5s", 1.5), ("15m", 900.0), ("1h30m", 5400.0), ("1m00s", 60.0), ("1d", 86400.0)]
-        {
+        for (text, seconds) in [
+            ("90", 90.0),
+            ("1.5s", 1.5),
+            ("15m", 900.0),
+            ("0.5h", 1800.0),
+            ("1h30m", 5400.0),
+            ("1m00s", 60.0),
+            ("1d", 86400.0),
+        ] {
             assert_eq!(duration(text), Ok(Duration::from_secs_f64(seconds)));
         }
         for text in ["", "m", "-1", "-1d", "1mo", "inf"] {

@@ -264,7 +264,7 @@ fn read_document(path: &PathBuf) -> Result<Value, Failure> {
         if path.as_os_str() == "-" { read_limited(std::io::stdin()) } else { File::open(path).and_then(read_limited) };
     let usage = |error: anyhow::Error| Failure::usage(format!("{error:#}"));
     let bytes = bytes.with_context(|| format!("cannot read {name}")).map_err(usage)?;
-    let text = text::decode(bytes)
+    let text = text::decode(&bytes)
         .map_err(|found| Failure::usage(format!("cannot read {name}: found {found}; {}", text::REMEDY)))?;
 
     let value: Value =

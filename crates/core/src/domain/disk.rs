@@ -16,9 +16,6 @@ pub struct Disk {
     pub available: u64,
 }
 
-/// The prefix of [`Disk::told`]. Older workers parse this text, so it must not change.
-pub(crate) const EVIDENCE_PREFIX: &str = "its database lies on ";
-
 impl Disk {
     /// Returns `None` if the values show that the server could not determine the disk.
     pub fn new(mount: impl Into<String>, total: u64, available: u64) -> Option<Self> {
@@ -39,11 +36,6 @@ impl Disk {
         let below = self.mount.strip_prefix(now.mount.as_str()).filter(|rest| !rest.is_empty());
         let is_parent = below.is_some_and(|rest| now.mount.ends_with(['/', '\\']) || rest.starts_with(['/', '\\']));
         is_parent || now.total < self.total / 2
-    }
-
-    /// Serializes the disk for the evidence of a stored event. [`str::parse`] reads it back.
-    pub fn told(&self) -> String {
-        format!("{EVIDENCE_PREFIX}{}, {} of {} bytes free", self.mount, self.available, self.total)
     }
 }
 
@@ -98,19 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_round_trips_and_other_text_is_rejected() {
-        for mount in ["/", "/var/lib/eventstore", "/mnt/a disk, of 3"] {
-            let disk = disk(mount, 500);
-            assert_eq!(disk.told().parse(), Ok(disk));
-        }
-        let mut told = disk("/data", 500).told();
-        assert_eq!(told, "its database lies on /data, 268435456000 of 536870912000 bytes free");
-        told.push('.');
-        for text in
-            [told.as_str(), "", "Follower epoch 3 writer 7 priority 0", "its database lies on /, 9 of 8 bytes free"]
-        {
-            assert_eq!(text.parse::<Disk>(), Err(()), "{text}");
-        }
+    fn a_disk_without_a_size_is_unknown() {
         assert_eq!(Disk::new("Unknown", 0, 0), None);
     }
 

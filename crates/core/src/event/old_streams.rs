@@ -2,12 +2,8 @@
 //!
 //! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
 //! matching what those releases wrote, whatever the current wording is.
-//!
-//! Facts otherwise come from fields. Some texts keep their format, because older workers still read them.
 
-use std::str::FromStr;
-
-use crate::domain::disk::{Disk, EVIDENCE_PREFIX};
+use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::reason;
 use crate::event::{Evidence, Refusal, UpdateParked, UpdatePlanned};
@@ -24,23 +20,13 @@ pub(crate) fn refusal_by_text(found: &str) -> Refusal {
 
 /// Parses a node's disk from the evidence of an intent that has no `disk`.
 pub(crate) fn disk_by_text(node: &NodeName, observed: &[Evidence]) -> Option<Disk> {
-    observed.iter().filter(|e| e.by == node.as_str()).find_map(|e| e.what.parse().ok())
+    observed.iter().filter(|e| e.by == node.as_str()).find_map(|e| disk_in(&e.what))
 }
 
-/// Parses the text of [`Disk::told`].
-impl FromStr for Disk {
-    type Err = ();
-
-    fn from_str(text: &str) -> Result<Self, ()> {
-        let description = text.strip_prefix(EVIDENCE_PREFIX).ok_or(())?;
-        let (mount, sizes) = description.rsplit_once(", ").ok_or(())?;
-        let sizes = sizes.strip_suffix(" bytes free").ok_or(())?;
-        let (available, total) = sizes.split_once(" of ").ok_or(())?;
-
-        let total = total.parse().map_err(|_| ())?;
-        let available = available.parse().map_err(|_| ())?;
-        Disk::new(mount, total, available).ok_or(())
-    }
+fn disk_in(text: &str) -> Option<Disk> {
+    let (mount, sizes) = text.strip_prefix("its database lies on ")?.rsplit_once(", ")?;
+    let (available, total) = sizes.strip_suffix(" bytes free")?.split_once(" of ")?;
+    Disk::new(mount, total.parse().ok()?, available.parse().ok()?)
 }
 
 /// Whether a park for a failed hook is about `while_out`. Older workers used the same code for `before_node`, and

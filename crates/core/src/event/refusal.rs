@@ -48,12 +48,10 @@ impl Refusal {
     }
 }
 
-/// Formats as `code: message`, which older workers expect in `ForeignChangeSeen::found`.
+/// Formats as `code: message`.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.message {
-            // Older workers recognise this refusal by its message.
-            Some(message) if self.code == reason::TAG_REMOVED => f.write_str(message),
             Some(message) => write!(f, "{}: {message}", self.code),
             None => f.write_str(&self.code),
         }

@@ -122,18 +122,8 @@ impl NodeContext<'_> {
         let change = change(self.state, self.operation, request, node, seen, old_type, *rolling_back);
         let change = with_scarce_types_last(change, self.state, node, self.now);
 
-        let mut baseline = None;
-        let mut observed = safety::evidence(&self.cluster);
         // A node that is stopped a second time keeps the baseline from before its first stop.
-        if !self.has_run()
-            && let Some(own) = self.own_entry()
-        {
-            baseline = self.baseline(own);
-            // Older workers read the disk from the evidence.
-            if let Some(disk) = self.track().and_then(|track| track.disk()) {
-                observed.push(Evidence { what: disk.told(), by: node.to_string(), age_seconds: 0.0 });
-            }
-        }
+        let baseline = if self.has_run() { None } else { self.own_entry().and_then(|own| self.baseline(own)) };
 
         record(InstanceStopRequested {
             node: self.node(),
@@ -142,7 +132,7 @@ impl NodeContext<'_> {
             return_types: change.return_types,
             baseline,
             process: self.own_entry().map(|own| own.process),
-            observed,
+            observed: safety::evidence(&self.cluster),
             disk: None,
             public_ip: None,
         })

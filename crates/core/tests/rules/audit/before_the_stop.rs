@@ -61,7 +61,11 @@ fn a_tag_that_keeps_disappearing_is_reported_and_written_at_most_ten_times() {
         ("the second tag is not visible yet", writing(2), "wait tagAwaited"),
         ("the third tag is not visible yet", writing(3), "delay tagRemoved"),
         ("the ninth tag has disappeared", written(9).later(5), "TagRequested"),
-        ("the tenth tag has disappeared", written(10).later(5), "ForeignChangeSeen something removes the tag"),
+        (
+            "the tenth tag has disappeared",
+            written(10).later(5),
+            "ForeignChangeSeen tagRemoved: something removes the tag",
+        ),
     ]);
 }
 
