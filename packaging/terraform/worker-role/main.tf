@@ -175,7 +175,7 @@ resource "aws_iam_role" "worker" {
 
   assume_role_policy = jsonencode({
     Version   = "2012-10-17"
-    Statement = [{ Effect = "Allow", Principal = { Service = "ec2.amazonaws.com" }, Action = "sts:AssumeRole" }]
+    Statement = [{ Effect = "Allow", Principal = { Service = var.trusted_service }, Action = "sts:AssumeRole" }]
   })
 }
 
@@ -190,6 +190,8 @@ resource "aws_iam_role_policy" "worker" {
 }
 
 resource "aws_iam_instance_profile" "worker" {
+  count = var.trusted_service == "ec2.amazonaws.com" ? 1 : 0
+
   name = var.name
   role = aws_iam_role.worker.name
 }

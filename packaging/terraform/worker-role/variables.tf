@@ -48,3 +48,9 @@ variable "ssm" {
   type        = bool
   default     = false
 }
+
+variable "trusted_service" {
+  description = "The service that may assume the role. Only EC2 gets an instance profile."
+  type        = string
+  default     = "ec2.amazonaws.com"
+}
