@@ -4,7 +4,7 @@
 //! is an error. Credentials files are read on demand, so a laptop that only follows an update needs no cluster's
 //! credentials.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -16,6 +16,7 @@ use self::commands::{ConfiguredCommand, Hooks};
 use self::notify::Notify;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName};
+use crate::esdb::file;
 
 mod account;
 pub(crate) mod address;
@@ -86,7 +87,10 @@ impl LoginSource {
 
         let bytes = text::read(path).map_err(|error| match error.kind() {
             ErrorKind::FileTooLarge => bad(format!("more than {} MiB", text::MAX_FILE_MIB), "correct the path"),
-            _ => bad(text::unreadable(&error), "correct `credentials_file`, or create the file with mode 0600"),
+            _ => bad(
+                text::unreadable(&error),
+                file::remedy(path, "correct `credentials_file`, or create the file with mode 0600"),
+            ),
         })?;
         let text = text::decode(&bytes).map_err(|found| bad(found, text::REMEDY))?;
 
@@ -567,6 +571,8 @@ fn check_unique_instances(reader: &mut ConfigReader, clusters: &BTreeMap<Cluster
 struct ConfigReader {
     file: PathBuf,
     problems: Vec<Problem>,
+    /// The variables that hold a file which the configuration names.
+    file_variables: BTreeSet<String>,
 }
 
 impl ConfigReader {
@@ -668,7 +674,12 @@ impl Section {
 
     fn path(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<PathBuf> {
         let text = self.take(reader, key, "a quoted file path", non_empty_string)?;
-        Some(reader.file.parent().unwrap_or(Path::new("")).join(text))
+        let path = PathBuf::from(text);
+        if let Some(name) = file::variable(&path) {
+            reader.file_variables.insert(name.to_owned());
+            return Some(path);
+        }
+        Some(reader.file.parent().unwrap_or(Path::new("")).join(path))
     }
 
     fn table(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<Section> {

@@ -4,15 +4,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use esdb_rollout::cli::failure::Failure;
-use esdb_rollout::cli::{log_lines, note};
+use esdb_rollout::cli::{log_lines, note, signals};
 use esdb_rollout::exit::Exit;
 
 fn main() -> ExitCode {
-    #[cfg(feature = "esdb")]
-    let work = esdb_rollout::cli::program();
-    #[cfg(not(feature = "esdb"))]
-    let work = esdb_rollout::cli::FirstLook::read().run();
-
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -20,7 +15,7 @@ fn main() -> ExitCode {
             return Exit::Other.into();
         }
     };
-    let result = runtime.block_on(work);
+    let result = runtime.block_on(run());
     // The client library may keep idle connections open. There is no need to wait for them.
     runtime.shutdown_timeout(Duration::from_millis(200));
 
@@ -32,4 +27,14 @@ fn main() -> ExitCode {
             failure.exit().into()
         }
     }
+}
+
+async fn run() -> Result<Exit, Failure> {
+    signals::handle_as_process_one()?;
+
+    #[cfg(feature = "esdb")]
+    let work = esdb_rollout::cli::program();
+    #[cfg(not(feature = "esdb"))]
+    let work = esdb_rollout::cli::FirstLook::read().run();
+    work.await
 }

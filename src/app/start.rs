@@ -7,7 +7,6 @@ use uuid::Uuid;
 
 use crate::app::append::append_request;
 use crate::app::failure::Failure;
-use crate::app::names::fresh_id;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::codec::{command_metadata, encode_command, event_data, put_members};
@@ -62,18 +61,17 @@ pub(crate) fn encode_request(
     Ok(encoded)
 }
 
-/// Requests an update under a new id, and returns the id.
+/// Requests an update under an unused id.
 pub(crate) async fn submit(
+    update: UpdateId,
     submission: &Submission,
     members: &[Address],
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<UpdateId, Failure> {
-    let update = UpdateId(fresh_id());
+) -> Result<(), Failure> {
     let mut events = encode_request(update, submission, clock)?;
     record_members(&mut events, members);
-    append_request(log, update, &events).await?;
-    Ok(update)
+    append_request(log, update, &events).await
 }
 
 /// Waits until a request is rejected, planned or delayed, or until `timeout`. Returns the update as last read.

@@ -36,8 +36,12 @@ impl Tracked {
 
     /// Reads an update that must exist.
     pub async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Self, Failure> {
-        let tracked = Self::read_if_any(log, clock, update).await?;
-        if tracked.is_empty() { Err(no_such_update(update)) } else { Ok(tracked) }
+        Self::read_if_any(log, clock, update).await?.existing()
+    }
+
+    /// Fails if the update does not exist.
+    pub(crate) fn existing(self) -> Result<Self, Failure> {
+        if self.is_empty() { Err(no_such_update(self.update)) } else { Ok(self) }
     }
 
     /// Reads an update whose stream may be empty or deleted.

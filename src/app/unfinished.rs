@@ -32,7 +32,16 @@ pub(crate) async fn read_even_without_leader(
     clock: &dyn Clock,
     update: UpdateId,
 ) -> Result<Tracked, Failure> {
-    match Tracked::read(log, clock, update).await {
+    read_if_any_even_without_leader(log, clock, update).await?.existing()
+}
+
+/// Like [`read_even_without_leader`], for a stream that may be empty. Only a leader can confirm that it is.
+pub(crate) async fn read_if_any_even_without_leader(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+) -> Result<Tracked, Failure> {
+    match Tracked::read_if_any(log, clock, update).await {
         Err(failure) if failure.exit() == Exit::Unreachable => {
             let copy = read_without_leader(log, clock, update, Default::default()).await;
             copy.map(|(history, _)| Tracked { update, history }).ok_or(failure)

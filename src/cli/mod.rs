@@ -10,7 +10,7 @@
 //! follow                 follows an update, or waits for the response to its request
 //! named, queries         select an update, and read what several subcommands show
 //! wire                   creates the adapters
-//! service                the systemd service
+//! service, signals       the systemd service, and signal handlers
 //! args                   the options that are shared
 //! output                 the terminal and the log
 //! failure                the error type
@@ -31,6 +31,7 @@ mod queries;
 mod screen_tests;
 #[cfg(feature = "esdb")]
 mod service;
+pub mod signals;
 #[cfg(feature = "esdb")]
 mod wire;
 

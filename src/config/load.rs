@@ -8,6 +8,7 @@ use super::{
     Config, ConfigError, ConfigReader, DEFAULT_FILE, Overrides, Problem, apply_overrides, check_unique_instances,
     clusters, commands, hooks, notify, store, text,
 };
+use crate::esdb::file;
 
 impl Config {
     /// Reads the file that `overrides` names, or the default file if it exists, and applies the overrides.
@@ -22,7 +23,7 @@ impl Config {
             Err(error) => {
                 let remedy =
                     "correct --config or ESDB_ROLLOUT_CONFIG, or write a new file with `esdb-rollout setup ADDRESS`";
-                return Err(ConfigError::read_failed(&path, &error, remedy));
+                return Err(ConfigError::read_failed(&path, &error, file::remedy(&path, remedy)));
             }
         };
         apply_overrides(&mut config, overrides)?;
@@ -42,13 +43,14 @@ impl Config {
     /// Fails if the configuration is invalid. The error lists every problem.
     pub fn parse(file: &Path, text: &str) -> Result<Self, ConfigError> {
         let table: Table = text.parse().map_err(|error| syntax_error(file, text, &error))?;
-        let mut reader = ConfigReader { file: file.to_owned(), problems: Vec::new() };
+        let mut reader =
+            ConfigReader { file: file.to_owned(), problems: Vec::new(), file_variables: Default::default() };
         let mut root = reader.section(String::new(), table);
 
         let store = store(&mut reader, &mut root);
         let clusters = clusters(&mut reader, &mut root);
         let cluster_names = clusters.keys().cloned().collect();
-        let notify = notify::read(&mut reader, &mut root, &cluster_names);
+        let mut notify = notify::read(&mut reader, &mut root, &cluster_names);
         let commands = commands::read(&mut reader, &mut root, &cluster_names);
         hooks::validate(&mut reader, &clusters, &commands);
         let standing_worker = root.boolean(&mut reader, super::STANDING_WORKER).unwrap_or(true);
@@ -59,6 +61,8 @@ impl Config {
             return Err(ConfigError { problems: reader.problems });
         }
 
+        notify.hidden_variables = reader.file_variables;
+        notify.hide(file);
         Ok(Self { file: Some(file.to_owned()), store, clusters, notify, commands, standing_worker })
     }
 }

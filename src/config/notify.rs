@@ -102,6 +102,15 @@ pub struct Notify {
     pub receivers: Vec<ReceiverConfig>,
     /// The URL that the worker requests every minute.
     pub heartbeat: Option<String>,
+    /// The variables that hold files. They may be secret, so a channel's program does not inherit them.
+    pub hidden_variables: BTreeSet<String>,
+}
+
+impl Notify {
+    /// Hides a file from the channels' programs, if it is a variable.
+    pub(crate) fn hide(&mut self, path: &Path) {
+        self.hidden_variables.extend(crate::esdb::file::variable(path).map(str::to_owned));
+    }
 }
 
 /// Omits the heartbeat URL's path, because anyone who knows it can suppress the alert for a dead worker.
@@ -136,7 +145,7 @@ fn address(reader: &mut ConfigReader, section: &mut Section, key: &'static str) 
 pub(super) fn read(reader: &mut ConfigReader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Notify {
     let receivers = receivers(reader, root, clusters);
     let heartbeat = heartbeat(reader, root);
-    Notify { receivers, heartbeat }
+    Notify { receivers, heartbeat, hidden_variables: BTreeSet::new() }
 }
 
 fn receivers(reader: &mut ConfigReader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Vec<ReceiverConfig> {

@@ -3,9 +3,10 @@
 //! Windows editors start UTF-8 with a byte-order mark, and PowerShell's `>` writes UTF-16, so both are accepted.
 //! Values may also arrive in quotes, because not every reader of an environment file strips them.
 
-use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
+
+use crate::esdb::file;
 
 /// The size limit of a file, in MiB. It leaves room for thousands of clusters, and bounds the parser's memory use.
 pub(super) const MAX_FILE_MIB: usize = 4;
@@ -13,11 +14,11 @@ pub(super) const MAX_FILE_MIB: usize = 4;
 /// The remedy for a file that [`decode`] rejects.
 pub(crate) const REMEDY: &str = "save it as UTF-8";
 
-/// Reads a whole file like [`std::fs::read`], but fails if it is larger than [`MAX_FILE_MIB`].
+/// Reads a whole file, which may be [a variable](file). Fails if it is larger than [`MAX_FILE_MIB`].
 ///
 /// The limit applies to the bytes read, because pipes and devices such as `/dev/zero` report no size.
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
-    read_limited(File::open(path)?, MAX_FILE_MIB, || format!("the file exceeds the limit of {MAX_FILE_MIB} MiB"))
+    read_limited(file::open(path)?, MAX_FILE_MIB, || format!("the file exceeds the limit of {MAX_FILE_MIB} MiB"))
 }
 
 /// Describes a failed [`read`], to complete the sentence "expected …, found …".

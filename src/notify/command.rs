@@ -1,6 +1,7 @@
 //! The command channel: runs a user's program with the message as JSON on stdin, and its main fields in environment
 //! variables.
 
+use std::collections::BTreeSet;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ const OUTPUT_MAX: usize = 300;
 pub(super) struct CommandReceiver {
     /// The program, followed by its arguments.
     pub line: Vec<String>,
+    pub hidden_variables: BTreeSet<String>,
 }
 
 fn variables(message: &Message) -> [(&'static str, String); 8] {
@@ -67,8 +69,11 @@ impl Receiver for CommandReceiver {
 
         let mut command = Command::new(program);
         command.args(arguments).envs(variables(message));
-        // Remove only the event store's credentials. The program may need other variables, such as those for AWS.
+        // Remove only our own secrets. The program may need other variables, such as those for AWS.
         command.env_remove("ESDB_ROLLOUT_STORE_PASSWORD").env_remove("ESDB_ROLLOUT_STORE");
+        for name in &self.hidden_variables {
+            command.env_remove(name);
+        }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().map_err(|error| NotTaken::later(format!("cannot run {program}: {error}")))?;
 

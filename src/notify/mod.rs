@@ -110,7 +110,9 @@ pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
     let client = http::client().map_err(|error| NotTaken::Never(http::error_chain(error)))?;
     let receiver_for = |way: &Way| -> Arc<dyn Receiver> {
         let service = match way.clone() {
-            Way::Command(line) => return Arc::new(command::CommandReceiver { line }),
+            Way::Command(line) => {
+                return Arc::new(command::CommandReceiver { line, hidden_variables: notify.hidden_variables.clone() });
+            }
             Way::Webhook { url, headers, secret_file } => Service::Webhook { url, headers, secret_file },
             Way::Slack { url_file } => Service::Slack { url_file },
             Way::Teams { url_file } => Service::Teams { url_file },

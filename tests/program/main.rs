@@ -11,6 +11,7 @@ mod cli_secure;
 mod cli_store;
 mod cluster_name;
 mod clusters;
+mod container;
 mod distance;
 mod ec2_api;
 mod fixture;

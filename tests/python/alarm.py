@@ -23,15 +23,46 @@ REQUEST: dict[str, Any] = {
     "window": {"cron": "0 2 * * *", "minutes": 180, "timeZone": "Europe/Madrid"},
     "gates": ["beforeLeader"],
 }
+# A node of another type was resized by somebody else, and this request might shrink it.
+ONLY_FROM: list[str] = ["m6i.large"]
+
+
+def call(method: str, url: str, document: dict[str, Any] | None = None) -> dict[str, Any]:
+    """Sends a request to a worker's API, and returns the response."""
+    headers = {"Authorization": f"Bearer {os.environ['ESDB_ROLLOUT_TOKEN']}", "Content-Type": "application/json"}
+    body = None if document is None else json.dumps(document).encode()
+    with urllib.request.urlopen(urllib.request.Request(url, body, headers, method=method), timeout=30) as answer:
+        return dict(json.load(answer))
+
+
+def exists(url: str) -> bool:
+    """Whether an earlier delivery has requested the update."""
+    try:
+        call("GET", url)
+    except urllib.error.HTTPError as error:
+        if error.code != 404:
+            raise
+        return False
+    return True
+
+
+def checked_digest(worker: str) -> str:
+    """Checks the types in the plan. With its digest, a worker rejects the request if one changes afterwards."""
+    plan = call("POST", f"{worker}/api/plan", REQUEST)
+    for step in plan["steps"]:
+        if "already" not in step and step["fromType"] not in ONLY_FROM:
+            raise RuntimeError(f"{step['node']} has the type {step['fromType']}, which is not in ONLY_FROM")
+    if plan["digest"] is None:
+        raise RuntimeError(f"{worker}: the cluster has no plan: {plan['reasons']}")
+    return str(plan["digest"])
 
 
 def start(worker: str, update: uuid.UUID, why: str) -> str:
     """Asks a worker for the update. Gives the path at which it can be looked at."""
-    headers = {"Authorization": f"Bearer {os.environ['ESDB_ROLLOUT_TOKEN']}", "Content-Type": "application/json"}
-    body = json.dumps({**REQUEST, "why": why}).encode()
-    request = urllib.request.Request(f"{worker}/api/updates/{update}", body, headers, method="PUT")
-    with urllib.request.urlopen(request, timeout=10) as answer:
-        return str(json.load(answer)["status"])
+    path = f"/api/updates/{update}"
+    if not exists(worker + path):
+        call("PUT", worker + path, {**REQUEST, "why": why, "planDigest": checked_digest(worker)})
+    return path
 
 
 def handler(event: dict[str, Any], context: object) -> str | None:

@@ -871,12 +871,13 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
             let mut running = function.spawn().unwrap();
             running.stdin.take().unwrap().write_all(event.as_bytes()).unwrap();
             let output = running.wait_with_output().unwrap();
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            String::from_utf8(output.stdout).unwrap().trim().to_owned()
+            let printed = if output.status.success() { output.stdout } else { output.stderr };
+            String::from_utf8(printed).unwrap().trim().to_owned()
         })
     };
 
     let status_path = deliver(event.to_owned()).await.unwrap();
+    assert!(status_path.starts_with("/api/updates/"), "{status_path}");
     assert_eq!(deliver(event.to_owned()).await.unwrap(), status_path);
     assert_eq!(
         deliver(event.replace("\"ALARM\"", "\"OK\"")).await.unwrap(),
@@ -892,6 +893,17 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
         request["data"]["why"].as_str().unwrap().starts_with("alarm eventstore-cpu: Threshold Crossed"),
         "{request}"
     );
+    assert!(request["data"]["planDigest"].is_string(), "{request}");
+
+    // Another alarm must not shrink a node that an operator has enlarged.
+    tokio::time::pause();
+    let emergency = UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..esdb_rollout_rig::request("m6i.2xlarge") };
+    let update = UpdateId(status_path.rsplit('/').next().unwrap().parse().unwrap());
+    Rig { update, ..rig.share() }.append(esdb_rollout::event::CancelRequested::default().into(), 900).await;
+    rig.run_to_end_as(1, emergency, LIMIT).await.assert_completed();
+    tokio::time::resume();
+    let refusal = deliver(event.replace("eventstore-cpu", "eventstore-memory")).await.unwrap();
+    assert!(refusal.ends_with("esdb-4 has the type m6i.2xlarge, which is not in ONLY_FROM"), "{refusal}");
 }
 
 /// Counts reads from the event store.

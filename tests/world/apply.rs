@@ -4,6 +4,7 @@
 #[cfg(feature = "esdb")]
 mod countdowns;
 mod exits;
+mod jobs;
 mod members_down;
 mod restored_copy;
 #[cfg(feature = "esdb")]
@@ -143,13 +144,14 @@ impl Fixture {
     }
 
     fn spawn(&self, args: ApplyArgs) -> Process {
+        self.spawn_on(&self.rig, args)
+    }
+
+    fn spawn_on(&self, rig: &Rig, args: ApplyArgs) -> Process {
         capture_output();
         let (signals, interrupts) = watch::channel(Interrupt::None);
-        let foreground = Foreground::new(
-            with_group_access(self.rig.worker(0), GroupAccess::Suspend),
-            self.drain.clone(),
-            interrupts,
-        );
+        let foreground =
+            Foreground::new(with_group_access(rig.worker(0), GroupAccess::Suspend), self.drain.clone(), interrupts);
         let task = tokio::spawn(async move {
             let result = apply::run(&args, &Config::default(), &foreground).await;
             result.map_err(|failure| (failure.exit(), failure.to_string()))

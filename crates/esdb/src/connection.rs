@@ -7,7 +7,7 @@ use eventstore::ClientSettings;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::config::{ClientConfigError, Credentials};
-use super::tls;
+use super::{file, tls};
 use esdb_rollout_core::domain::ids::Address;
 
 /// The port of a host that specifies none.
@@ -260,6 +260,10 @@ impl Target {
             connect_timeout.as_millis()
         );
         if let Some(path) = self.crate_ca_file() {
+            let path = file::real_path(path).map_err(|error| {
+                let what = format!("the CA file {}", path.display());
+                ClientConfigError::new(what, "a readable file", error.to_string(), "save it as a file")
+            })?;
             let path = path.to_str().ok_or_else(|| {
                 ClientConfigError::new("the CA file's path", "UTF-8", path.display().to_string(), "move the file")
             })?;

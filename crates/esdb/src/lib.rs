@@ -17,6 +17,7 @@ mod connection_string;
 mod diagnosis;
 mod error;
 mod events;
+pub mod file;
 mod gossip;
 mod leader_search;
 mod login;

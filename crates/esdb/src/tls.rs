@@ -1,7 +1,6 @@
 //! Loads and validates root certificates before any client is created, because the `eventstore` crate panics on a file
 //! that it cannot read or parse.
 
-use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
@@ -10,6 +9,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::config::{ClientConfigError, chain};
+use super::file;
 
 /// The size limit for a CA file. A bundle of all public CAs is about 250 kB.
 const MAX_CA_FILE_BYTES: u64 = 4 << 20;
@@ -38,11 +38,11 @@ fn read(path: &Path) -> Result<RootCertStore, ClientConfigError> {
     };
 
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_end(&mut bytes));
+    let read = file::open(path).and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_end(&mut bytes));
     if let Err(e) = read {
         return Err(match e.kind() {
             std::io::ErrorKind::NotFound => bad("no such file".into(), "check the path"),
-            _ => bad(format!("an unreadable file ({e})"), "check the path and its permissions"),
+            _ => bad(format!("an unreadable file ({e})"), file::remedy(path, "check the path and its permissions")),
         });
     }
     if bytes.len() as u64 > MAX_CA_FILE_BYTES {

@@ -1,8 +1,7 @@
 //! The options that `start` and `plan` share, and how they combine with a `--from` document into a request.
 
-use std::fs::File;
 use std::io::{self, Read};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::builder::PossibleValuesParser;
@@ -19,6 +18,7 @@ use crate::cli::args::operation::strategy_parser;
 use crate::config::{Config, text};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::words::list_items;
+use crate::esdb::file;
 use crate::event::window::{check, with_short_names};
 use crate::event::{Gate, OnFailure, OnSilentNode, Operation, UpdateRequested, Window};
 use crate::plan::waiver_refusal;
@@ -239,7 +239,7 @@ impl RequestArgs {
     /// # Errors
     /// The document is unreadable or invalid, or a waiver names a check that cannot be waived.
     pub(crate) fn read(&self, config: &Config) -> Result<Submission, Failure> {
-        let document = self.from.as_ref().map(read_document).transpose()?;
+        let document = self.from.as_deref().map(read_document).transpose()?;
         let request = with_document(self, document, config)?;
 
         let ByAndWhy { by, why } = &self.asked;
@@ -258,10 +258,10 @@ fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
     text::read_limited(source, MAX_DOCUMENT_MIB, too_large)
 }
 
-fn read_document(path: &PathBuf) -> Result<Value, Failure> {
+fn read_document(path: &Path) -> Result<Value, Failure> {
     let name = path.display();
     let bytes =
-        if path.as_os_str() == "-" { read_limited(std::io::stdin()) } else { File::open(path).and_then(read_limited) };
+        if path.as_os_str() == "-" { read_limited(std::io::stdin()) } else { file::open(path).and_then(read_limited) };
     let usage = |error: anyhow::Error| Failure::usage(format!("{error:#}"));
     let bytes = bytes.with_context(|| format!("cannot read {name}")).map_err(usage)?;
     let text = text::decode(&bytes)
@@ -448,7 +448,7 @@ mod tests {
     fn a_document_over_the_size_limit_is_refused() {
         assert_eq!(read_limited(io::repeat(b' ').take(1 << 20)).unwrap().len(), 1 << 20);
         assert!(read_limited(io::repeat(b' ').take((1 << 20) + 1)).is_err());
-        let failure = read_document(&"/dev/zero".into()).unwrap_err();
+        let failure = read_document(Path::new("/dev/zero")).unwrap_err();
         assert!(failure.exit() == Exit::Usage && failure.to_string().contains("limit of 1 MiB"), "{failure}");
         assert!(FROM_HELP.contains("1 MiB"));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -17,6 +17,7 @@ use crate::cli::args::duration::duration;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, print};
+use crate::cli::signals;
 use crate::config::default_worker_name;
 use crate::domain::ids::ClusterName;
 use crate::domain::words::count;
@@ -128,10 +129,8 @@ pub async fn run(
     store: Arc<dyn EventLog>,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
-    let listen =
-        |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = signals::listen(SignalKind::interrupt())?;
+    let mut terminate = signals::listen(SignalKind::terminate())?;
 
     let name = args.name.clone().unwrap_or_else(|| default_worker_name().0);
     let probe = Arc::new(Probe::start(client, clock.clone(), &name, fresh_id()));

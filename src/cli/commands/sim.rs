@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 use crate::app::failure::Failure;
 use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
 use crate::cli::output::print::{note, print, print_screen};
+use crate::cli::signals;
 use crate::domain::ids::{Address, InstanceId, InstanceType};
 use crate::domain::inspection::ScheduledEvent;
 use crate::ec2::{AwsConfig, Ec2Fleet};
@@ -157,8 +158,8 @@ pub(crate) async fn execute(args: &SimArgs) -> Result<Exit, Failure> {
         return Err(Failure::usage(format!("--auto-scaling-group needs the built-in EC2; {remedy}")));
     }
 
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = signals::listen(SignalKind::interrupt())?;
+    let mut terminate = signals::listen(SignalKind::terminate())?;
 
     let sim_options = sim_options(args);
     let addresses = addresses(args.base_ip, args.port, args.nodes.saturating_add(args.replicas))?;
@@ -181,7 +182,7 @@ pub(crate) async fn execute(args: &SimArgs) -> Result<Exit, Failure> {
     }
 
     if args.shell {
-        let mut hangup = listen(SignalKind::hangup())?;
+        let mut hangup = signals::listen(SignalKind::hangup())?;
         // Ctrl-C is meant for the shell's command, so `interrupt` is not read.
         let stop = async {
             tokio::select! {
@@ -202,10 +203,6 @@ pub(crate) async fn execute(args: &SimArgs) -> Result<Exit, Failure> {
     note("stopping the simulated cluster");
     stage.close().await;
     Ok(Exit::Completed)
-}
-
-fn listen(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))
 }
 
 fn sim_options(args: &SimArgs) -> SimOptions {

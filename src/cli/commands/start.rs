@@ -8,6 +8,7 @@ use futures::FutureExt;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
 use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::supersede::{is_planned_later, lasting_refusals};
@@ -27,7 +28,7 @@ use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::require_consent;
-use crate::domain::ids::ClusterName;
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::{Reason, UpdateRequested};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
@@ -148,7 +149,8 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     }
 
     let mut delays = Delays { start: not_yet(&submission.request, clock.wall()), freeze: None };
-    let update = submit(&submission, &polls.members(&cluster).await, log, clock).await?;
+    let update = UpdateId(fresh_id());
+    submit(update, &submission, &polls.members(&cluster).await, log, clock).await?;
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
 
 use crate::app::admissions::admissions;
@@ -11,6 +11,7 @@ use crate::app::failure::Failure;
 use crate::cli::args::worker::WorkerArgs;
 use crate::cli::output::advice::may_not_read_all;
 use crate::cli::output::print::note;
+use crate::cli::signals;
 use crate::domain::ids::{ClusterName, NodeName, WorkerName};
 use crate::domain::reason::NODE_NOT_REACHED;
 use crate::exit::Exit;
@@ -21,10 +22,8 @@ use crate::worker::{Commands, StartPoint, Stop, Worker, WorkerError, read_histor
 /// Runs a worker. The first SIGTERM or SIGINT stops it at a safe point, and the second stops it immediately.
 pub(crate) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Commands>) -> Result<Exit, Failure> {
     let start = if args.from_beginning { StartPoint::CheckpointOrBeginning } else { StartPoint::Checkpoint };
-    let listen =
-        |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
-    let mut terminate = listen(SignalKind::terminate())?;
-    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = signals::listen(SignalKind::terminate())?;
+    let mut interrupt = signals::listen(SignalKind::interrupt())?;
 
     let (stop, stopped) = watch::channel(Stop::No);
     let shutdown = ShutdownReporter {

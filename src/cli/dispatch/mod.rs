@@ -307,7 +307,11 @@ async fn run_worker(
 
     // Notifications run in their own task, so that a slow channel never delays an update.
     let (end, ending) = tokio::sync::watch::channel(false);
-    let notifier = notifier(config.notify.clone(), &worker)?;
+    let mut notify = config.notify.clone();
+    if let Some(tokens) = &serve.tokens {
+        notify.hide(tokens);
+    }
+    let notifier = notifier(notify, &worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
     let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
 

@@ -9,7 +9,7 @@ pub(super) mod response;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
 
 use crate::app::admissions::{PredecessorStatus, SupersedeStatus, supersede_status};
@@ -26,6 +26,7 @@ use crate::cli::output::print::{note, note_screen};
 use crate::cli::output::status::show_status;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::kept_nodes::kept_nodes_note;
+use crate::cli::signals;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
@@ -71,8 +72,7 @@ pub struct Follow {
 /// status of an unfinished update includes a poll of its cluster.
 pub(crate) async fn follow(polls: &ClusterPolls<'_>, log: &dyn EventLog, how: Follow) -> Result<Exit, Failure> {
     let clock = polls.clock;
-    let mut interrupt = signal(SignalKind::interrupt())
-        .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
+    let mut interrupt = signals::listen(SignalKind::interrupt())?;
     let tracked = Tracked::read(log, clock, how.update).await?;
 
     let heartbeats = Heartbeats::new(None, clock.now());

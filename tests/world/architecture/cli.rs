@@ -10,7 +10,7 @@ const ROWS: [&[&str]; 10] = [
     &["follow"],
     &["named", "queries"],
     &["wire"],
-    &["service"],
+    &["service", "signals"],
     &["args"],
     &["output"],
     &["failure"],
@@ -127,8 +127,7 @@ fn each_rule_finds_its_violation() {
         ("commands/start.rs", "use crate::cli::commands::{apply, start};", 1),
         ("commands/apply/mod.rs", "use crate::cli::commands::{plan, start};", 0),
         ("commands/steer/advice.rs", "use super::follow_up::describe;", 0),
-        ("wire.rs", "pub use crate::cli::dispatch::program;", 0),
-        ("wire.rs", "pub(crate) use crate::cli::dispatch::program;", 1),
+        ("wire.rs", "pub use crate::cli::dispatch::program;", 1),
         ("toolbox.rs", "", 1),
     ] {
         assert_eq!(violations(file, source).len(), count, "{file}: {source}");

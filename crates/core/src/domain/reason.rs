@@ -406,6 +406,7 @@ reasons! {
     TYPE_TOO_SMALL = "typeTooSmall",
     UNKNOWN_CHECK = "unknownCheck",
     UNKNOWN_INSTANCE_TYPE = "unknownInstanceType",
+    TYPE_NOT_EXPECTED = "typeNotExpected",
     UNKNOWN_MEMBER = "unknownMember",
     UNKNOWN_NODE = "unknownNode",
     UNSUPPORTED_FIELD = "unsupportedField",

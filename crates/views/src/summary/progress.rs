@@ -107,8 +107,6 @@ pub struct Progress {
     pub requested_at: Option<jiff::Timestamp>,
     /// Seconds from acceptance to the end of the update, or to now.
     pub seconds: f64,
-    /// The lease holder.
-    pub worker: Option<WorkerName>,
     /// Seconds since the lease holder's last heartbeat, if the caller found it unresponsive. The update is then
     /// stalled.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -133,6 +131,9 @@ pub struct Progress {
     /// What the update is waiting for, or `None` once it has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<Why>,
+    /// The lease holder.
+    // Terraform's `resize.sh` expects this key after `cancelling` and `waiting`, also in users' older copies.
+    pub worker: Option<WorkerName>,
     /// The failure code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,

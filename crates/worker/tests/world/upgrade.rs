@@ -424,7 +424,8 @@ fn assert_readable(now: &Value, then: &Value, path: &str) {
             }
         }
         (Value::Array(now), Value::Array(then)) => {
-            assert_eq!(now.len(), then.len(), "{path}: {now:?}, was {then:?}");
+            // Evidence is only shown, so its amount may change.
+            assert!(now.len() == then.len() || path.ends_with(".observed"), "{path}: {now:?}, was {then:?}");
             now.iter().zip(then).for_each(|(now, then)| assert_readable(now, then, path));
         }
         // A field that was an integer must not become a float.

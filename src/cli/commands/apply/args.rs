@@ -22,6 +22,10 @@ fn request_options() -> Vec<Id> {
     ids.filter(|id| !["cluster", "by", "why"].contains(&id.as_str())).collect()
 }
 
+fn new_id(text: &str) -> Result<UpdateId, String> {
+    update_id(text).map_err(|_| "expected a UUID, such as uuidgen prints, or 32 hexadecimal digits".to_owned())
+}
+
 /// Options of `apply`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
@@ -48,6 +52,9 @@ the update, or use --recover to only bring it back. A different request is refus
 a cancellation that has no node out of service is finished first, after confirmation. A
 repeated scavenge finishes the earlier one, and then runs a new one.
 --recover also pauses an update that a standing worker runs, but waits for one that another live `apply` runs.
+
+A job that may be repeated passes --id. A repeat then continues that update or reports how it ended, and never makes a
+second one.
 
 The request options, --from and --output json are those of `start`. With --output json, the plan goes to stderr.
 
@@ -85,6 +92,12 @@ pub struct ApplyArgs {
     #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = request_options())]
     #[arg(conflicts_with = "recover")]
     pub(super) update: Option<UpdateId>,
+    /// Request the update under this UUID. If it exists, run it as --update does
+    #[arg(long, value_name = "UUID", value_parser = new_id, conflicts_with_all = ["update", "recover"])]
+    pub(super) id: Option<UpdateId>,
+    /// Refuse a new update if a node that it would change has none of these instance types
+    #[arg(long, value_name = "TYPE,…", value_delimiter = ',', conflicts_with_all = ["update", "recover"])]
+    pub(super) only_from: Vec<String>,
     /// Only bring back the node that the cluster's unfinished update left down, and pause that update
     #[arg(long, conflicts_with_all = request_options(), conflicts_with_all = ["timeout", "stay"])]
     pub(super) recover: bool,

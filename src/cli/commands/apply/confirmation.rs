@@ -4,12 +4,13 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 
-use super::{Apply, Foreground, NOTHING_STARTED, note_if_slow, prompt, waits};
+use super::task::requested_earlier;
+use super::{Apply, Foreground, NOTHING_STARTED, note_if_slow, only_from, prompt, waits};
 use crate::app::failure::Failure;
 use crate::app::first_write::{self, Candidate, FirstWrite};
 use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::request::Submission;
-use crate::app::unfinished::abandoned_request;
+use crate::app::tracked::Tracked;
 use crate::cli::commands::{plan, start};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::advice::init_command;
@@ -28,6 +29,8 @@ pub(super) enum Confirmation {
     Given(Box<PlanView>),
     Refused,
     NothingToDo,
+    /// Another process has requested the update of `--id` meanwhile.
+    Exists(Box<Tracked>),
     Interrupted,
 }
 
@@ -59,11 +62,16 @@ impl Apply<'_> {
         let planning = make_plan(submission, known_commands, target, log, &worker.clock, refusal);
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
-        let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
+        let (mut plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
+        if let Some(tracked) = requested_earlier(worker, self.args.id, &submission.request).await? {
+            return Ok(Confirmation::Exists(Box::new(tracked)));
+        }
+        if let Some(reason) = only_from::refusal(&self.args.only_from, &plan) {
+            plan.refuse(reason);
+        }
 
         self.show(&plan::screen(&plan, &sizes, self.args.verbose))?;
         let ends_with_a_label = plan.ends_with_a_label() && !self.args.verbose;
-        let plan = plan.clone();
         let is_refused = plan.is_refused();
         if is_refused || !plan.has_work() {
             if self.args.output == Output::Json {
@@ -87,7 +95,7 @@ impl Apply<'_> {
 
         // A request that still waits for a worker is no new one.
         if let Some(start) = start::mistyped_start(&submission.request, clock.wall())
-            && abandoned_request(log, clock, &submission.request).await?.is_none()
+            && self.abandoned_request(&submission.request).await?.is_none()
         {
             start::confirm_past_start(start, self.keyboard(), clock.wall()).await?;
         }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use libc::SIGTSTP;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::app::failure::Failure;
 use crate::cli::output::print::note;
+use crate::cli::signals;
 
 /// A second Ctrl-C within this time is a duplicate, because wrappers such as `sudo` forward the signal that the
 /// terminal also delivers.
@@ -60,24 +61,22 @@ pub fn listen() -> Result<watch::Receiver<Interrupt>, Failure> {
 pub(crate) fn listen_with_suspension(
     is_running: impl Future<Output = ()> + Send + 'static,
 ) -> Result<watch::Receiver<Interrupt>, Failure> {
-    let listen =
-        |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
     let heeds_hangup = !is_hangup_ignored();
-    let mut interrupt = listen(SignalKind::interrupt())?;
-    let mut terminate = listen(SignalKind::terminate())?;
-    let mut hangup = listen(SignalKind::hangup())?;
+    let mut interrupt = signals::listen(SignalKind::interrupt())?;
+    let mut terminate = signals::listen(SignalKind::terminate())?;
+    let mut hangup = signals::listen(SignalKind::hangup())?;
 
     let (suspension, mut suspended) = mpsc::channel(1);
     tokio::spawn(async move {
         is_running.await;
-        let mut signals = match listen(SignalKind::from_raw(SIGTSTP)) {
-            Ok(signals) => signals,
+        let mut suspensions = match signals::listen(SignalKind::from_raw(SIGTSTP)) {
+            Ok(suspensions) => suspensions,
             Err(error) => {
                 note(&error.to_string());
                 return;
             }
         };
-        while signals.recv().await.is_some() {
+        while suspensions.recv().await.is_some() {
             // Only the first signal counts.
             _ = suspension.try_send(());
         }

@@ -15,6 +15,7 @@ mod foreground;
 mod gates;
 pub(crate) mod interrupts;
 pub(crate) mod notice;
+mod only_from;
 mod other_update;
 mod prompt;
 mod supersede;
@@ -32,7 +33,9 @@ use self::confirmation::Confirmation;
 pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
 pub(crate) use self::task::Task;
+use self::task::requested_earlier;
 use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
 use crate::app::request::Submission;
 use crate::app::start::{gossiped_members, submit};
 use crate::app::tracked::Tracked;
@@ -50,7 +53,7 @@ use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
-use crate::event::Operation;
+use crate::event::{Operation, UpdateRequested};
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::lifecycle::state::State;
@@ -159,14 +162,23 @@ impl Apply<'_> {
         };
 
         let unfinished = read_unfinished().await?;
+        if unfinished.is_some()
+            && let Some(tracked) = requested_earlier(&self.foreground.worker, self.args.id, &submission.request).await?
+        {
+            return self.resume(tracked).await;
+        }
+
+        // With `--id`, no other update is continued.
+        let may_continue = self.args.id.is_none();
         if let Some(old) = &unfinished
+            && may_continue
             && let Some(exit) = Box::pin(self.replace_cancelled(old, &submission)).await?
         {
             return Ok(exit);
         }
 
         match unfinished {
-            Some(tracked) if is_same_request(&tracked, &submission.request) => {
+            Some(tracked) if may_continue && is_same_request(&tracked, &submission.request) => {
                 match submission.request.spec.operation {
                     Operation::Scavenge(_) => self.scavenge_again(tracked, submission).await,
                     _ => self.resume(tracked).await,
@@ -187,6 +199,7 @@ impl Apply<'_> {
     async fn start(&self, answer: Confirmation, submission: Submission) -> Result<Exit, Failure> {
         let plan = match answer {
             Confirmation::Given(plan) => plan,
+            Confirmation::Exists(tracked) => return Box::pin(self.resume(*tracked)).await,
             Confirmation::Refused => return Ok(Exit::Refused),
             Confirmation::Interrupted => return Ok(interrupted(NOTHING_STARTED)),
             Confirmation::NothingToDo => {
@@ -218,15 +231,12 @@ impl Apply<'_> {
             initialise(log, clock).await?;
         }
 
-        let update = match abandoned_request(log, clock, &submission.request).await? {
+        let update = match self.abandoned_request(&submission.request).await? {
             Some(update) => {
                 note("the same request is already waiting for a worker, so this command runs that one");
                 update
             }
-            None => {
-                let members = gossiped_members(&*self.handle.admin, &self.handle.seeds).await;
-                submit(&submission, &members, log, clock).await?
-            }
+            None => self.append_request(&submission).await?,
         };
 
         // The final status replaces the live lines, and starts with the id.
@@ -234,6 +244,29 @@ impl Apply<'_> {
             note(&format!("update {update}"));
         }
         Ok(update)
+    }
+
+    async fn append_request(&self, submission: &Submission) -> Result<UpdateId, Failure> {
+        let update = self.args.id.unwrap_or_else(|| UpdateId(fresh_id()));
+        let members = gossiped_members(&*self.handle.admin, &self.handle.seeds).await;
+        let Err(failure) = submit(update, submission, &members, self.foreground.log(), self.foreground.clock()).await
+        else {
+            return Ok(update);
+        };
+
+        // Another process with the same `--id` may have been faster.
+        match requested_earlier(&self.foreground.worker, self.args.id, &submission.request).await? {
+            Some(_) => Ok(update),
+            None => Err(failure),
+        }
+    }
+
+    /// An equal request that still waits for a worker, and that this command runs instead of a new one.
+    async fn abandoned_request(&self, request: &UpdateRequested) -> Result<Option<UpdateId>, Failure> {
+        if self.args.id.is_some() {
+            return Ok(None);
+        }
+        abandoned_request(self.foreground.log(), self.foreground.clock(), request).await
     }
 
     /// Runs an update that was just requested.

@@ -1,15 +1,18 @@
 //! What `apply` is asked to do. It is read first, because its cluster determines which credentials are needed.
 
-use super::ApplyArgs;
+use super::{ApplyArgs, only_from};
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::app::request::Submission;
+use crate::app::request_differences::differences;
 use crate::app::tracked::Tracked;
 use crate::app::trust::Trust;
-use crate::app::unfinished::read_even_without_leader;
+use crate::app::unfinished::{is_same_request, read_if_any_even_without_leader};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::UpdateRequested;
 use crate::exit::Exit;
+use crate::views::plain;
 use crate::worker::Worker;
 
 pub(crate) enum Task {
@@ -21,13 +24,17 @@ pub(crate) enum Task {
 impl Task {
     pub async fn read(args: &ApplyArgs, config: &Config, worker: &Worker) -> Result<Self, Failure> {
         if let Some(update) = args.update {
-            return Ok(Self::Continue(Box::new(read_to_continue(worker, update).await?)));
+            return Ok(Self::Continue(Box::new(read_to_continue(worker, update).await?.existing()?)));
         }
         if args.recover {
             return cluster_or_only(args.request.cluster.as_deref(), config).map(Self::Recover);
         }
         let submission = args.operation.request(&args.request, config)?;
-        Ok(Self::Request(Box::new(submission)))
+        only_from::require_a_digest(&args.only_from, &submission.request)?;
+        match requested_earlier(worker, args.id, &submission.request).await? {
+            Some(tracked) => Ok(Self::Continue(Box::new(tracked))),
+            None => Ok(Self::Request(Box::new(submission))),
+        }
     }
 
     /// `None` for an update whose request is unreadable.
@@ -40,11 +47,36 @@ impl Task {
     }
 }
 
-/// Reads an update, and refuses one that is known to lack a required reservation. If that cannot be read, the event
-/// store may be waiting for the update's node, and a worker checks it again before any admission.
+/// Reads the update of `--id`, if it exists.
+///
+/// # Errors
+/// Refuses an update that has another request.
+pub(super) async fn requested_earlier(
+    worker: &Worker,
+    id: Option<UpdateId>,
+    request: &UpdateRequested,
+) -> Result<Option<Tracked>, Failure> {
+    let Some(id) = id else { return Ok(None) };
+    let tracked = read_to_continue(worker, id).await?;
+    if tracked.is_empty() {
+        return Ok(None);
+    }
+    if is_same_request(&tracked, request) {
+        return Ok(Some(tracked));
+    }
+
+    let mut lines = vec![format!("update {id} exists, and has a different request")];
+    lines.extend(differences(&tracked, request).iter().map(|line| format!("  {}", plain(line))));
+    lines.push("Nothing was changed. Use another --id for a new update.".to_owned());
+    lines.push(format!("Next: esdb-rollout status {id}"));
+    Err(Failure::refused(lines.join("\n")))
+}
+
+/// Reads an update, if any, and refuses one that is known to lack a required reservation. If that cannot be read, the
+/// event store may be waiting for the update's node, and a worker checks it again before any admission.
 async fn read_to_continue(worker: &Worker, update: UpdateId) -> Result<Tracked, Failure> {
     let log = &*worker.log;
-    let (tracked, trust) = tokio::join!(read_even_without_leader(log, &*worker.clock, update), Trust::read(log));
+    let (tracked, trust) = tokio::join!(read_if_any_even_without_leader(log, &*worker.clock, update), Trust::read(log));
     let tracked = tracked?;
 
     match async { trust?.require(log, &tracked).await }.await {

@@ -83,7 +83,10 @@ fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
 fn check_secret(file: &Path, findings: &mut Findings) {
     let shown = file.display();
     match text::read(file) {
-        Err(error) => findings.fail("secret", format!("{shown}: {error}"), "create the file, or correct its path"),
+        Err(error) => {
+            let remedy = crate::esdb::file::remedy(file, "create the file, or correct its path");
+            findings.fail("secret", format!("{shown}: {error}"), remedy);
+        }
         Ok(bytes) if bytes.trim_ascii().is_empty() => {
             findings.fail("secret", format!("{shown} is empty"), "write the secret into it");
         }

@@ -98,6 +98,10 @@ impl Destination {
     /// Formats a path for the configuration: relative if the file is in the configuration's directory or below it, so
     /// that the directory can be moved.
     fn path_value(&self, path: &Path) -> Result<Value, Failure> {
+        if crate::esdb::file::variable(path).is_some() {
+            return Ok(Value::from(path.display().to_string()));
+        }
+
         let absolute = std::path::absolute(path).map_err(|error| write_failure(&self.config, &error))?;
         // Only the directory is resolved: the file may not exist yet, or may be a link that changes on rotation.
         let directory = absolute.parent().and_then(|parent| parent.canonicalize().ok());

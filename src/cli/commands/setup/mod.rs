@@ -98,6 +98,10 @@ fn cluster_name(text: &str) -> Result<ClusterName, String> {
 /// Discovers the cluster and writes its configuration.
 pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
     let file = global.config.as_deref().map_or_else(|| DEFAULT_FILE.into(), relative_if_below);
+    if crate::esdb::file::variable(&file).is_some() {
+        let found = format!("setup cannot write to the variable {}", file.display());
+        return Err(Failure::usage(found).with_remedy("name a file with --config"));
+    }
     let destination = Destination::new(file.clone())?;
     let cluster = GivenCluster::of(args)?;
     let given_store = GivenStore::of(global)?;

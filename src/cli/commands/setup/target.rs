@@ -59,6 +59,9 @@ fn login_from_file(path: &Path) -> Result<LoginSource, Failure> {
         Failure::usage(format!("--credentials-file {path}: expected one line `user:password`, found {found}"))
     })?;
 
+    if crate::esdb::file::variable(path).is_some() {
+        return Ok(LoginSource::File(path.to_owned()));
+    }
     match path.canonicalize() {
         Ok(file) if file.is_file() => Ok(LoginSource::File(file)),
         _ => Ok(LoginSource::Given(login)),

@@ -10,6 +10,7 @@ use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::follow_up::{Resolved, Unresolved, prepare};
 use crate::app::kept_nodes::advice_in_advance;
+use crate::app::names::fresh_id;
 use crate::app::names::update_id;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
@@ -248,7 +249,9 @@ pub(crate) async fn submit_follow_up(
 ) -> Result<UpdateId, Failure> {
     let members = polls.members(&follow_up.request.cluster).await;
     let submission = prepare(follow_up, log, polls.clock).await?;
-    submit(&submission, &members, log, polls.clock).await
+    let update = UpdateId(fresh_id());
+    submit(update, &submission, &members, log, polls.clock).await?;
+    Ok(update)
 }
 
 /// The request in words, such as `rollback of prod to m6i.large`.

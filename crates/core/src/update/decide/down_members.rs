@@ -31,7 +31,7 @@ impl DecisionContext<'_> {
             return None;
         }
 
-        let cluster = self.lifecycle()?.cluster;
+        let cluster = self.lifecycle_context()?.cluster;
         let cause = if cluster.absent_replica(replica) == Some(MemberVerdict::Unreachable) {
             LeftOutCause::Unreachable
         } else if self.observed.is_replaced(replica, self.now) {
@@ -45,7 +45,7 @@ impl DecisionContext<'_> {
     /// Parks before an unreachable replica is left out, except in a rollback.
     pub(super) fn unreachable_replica(&self, node: &NodeName) -> Option<Decision> {
         let replica = self.state.member(node)?;
-        let cluster = self.lifecycle()?.cluster;
+        let cluster = self.lifecycle_context()?.cluster;
         if cluster.absent_replica(replica) != Some(MemberVerdict::Unreachable) {
             return None;
         }
@@ -60,7 +60,7 @@ impl DecisionContext<'_> {
 
     /// Parks if a selected replica has failed during the update, because the change may be the cause.
     fn down_replicas(&self, next: &NodeName) -> Option<Decision> {
-        let cluster = self.lifecycle()?.cluster;
+        let cluster = self.lifecycle_context()?.cluster;
         let selected = cluster.plan.members.iter().filter(|member| cluster.plan.order.contains(&member.node));
         let mut down =
             selected.filter(|member| cluster.absent_replica(member).is_some_and(|verdict| verdict.is_down()));
@@ -153,7 +153,7 @@ impl DecisionContext<'_> {
         if member.role == Role::ReadOnlyReplica || self.update.is_rollback() || is_node_selected {
             return None;
         }
-        let cluster = self.lifecycle()?.cluster;
+        let cluster = self.lifecycle_context()?.cluster;
         if cluster.verdict(node) == MemberVerdict::Serving {
             return None;
         }

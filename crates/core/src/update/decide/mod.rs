@@ -155,7 +155,7 @@ impl DecisionContext<'_> {
             .or_else(|| self.peer_calls_change())
     }
 
-    pub(super) fn lifecycle(&self) -> Option<UpdateContext<'_>> {
+    pub(super) fn lifecycle_context(&self) -> Option<UpdateContext<'_>> {
         UpdateContext::of(self.state, &self.update.spec, None, self.observed, self.now)
     }
 

@@ -94,7 +94,7 @@ impl DecisionContext<'_> {
         }
         let OpenTask { current, run, .. } = self.open_task()?;
         let node = &current.node;
-        let cluster = self.lifecycle()?.cluster;
+        let cluster = self.lifecycle_context()?.cluster;
 
         self.if_due(run.announced, node, || match &self.update.spec.operation {
             // Each run of a scavenge has an intent of its own.

@@ -15,7 +15,7 @@ impl DecisionContext<'_> {
         let current = self.state.current.as_ref()?;
         let Operation::Run(run) = &self.update.spec.operation else { return None };
 
-        let cluster = self.lifecycle()?.cluster;
+        let cluster = self.lifecycle_context()?.cluster;
         if !cluster.verdict_after(Threshold::LastingBesidePeers, &current.node).is_unresponsive() {
             return None;
         }

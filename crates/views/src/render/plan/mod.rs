@@ -145,6 +145,12 @@ impl PlanView {
         self.verdict == PlanVerdict::Refused
     }
 
+    /// Adds a reason that depends on the plan itself.
+    pub fn refuse(&mut self, reason: Reason) {
+        self.reasons.push(reason);
+        self.verdict = PlanVerdict::Refused;
+    }
+
     /// Builds the plan from an assessment at `now`. `refused` lists additional reasons to refuse the request.
     pub fn new(
         request: &UpdateRequested,

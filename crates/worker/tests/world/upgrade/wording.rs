@@ -105,11 +105,15 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
 async fn the_disk_before_a_stop_needs_either_its_field_or_its_text() {
     let (events, _) = record("InstanceStopped", |w| w.unmount(0), "InstanceStopRequested").await;
     let mount = |events: &[StoredEvent]| history(events).update().disk_before().map(|(_, disk)| disk.mount.clone());
+    let with_old_text: Edit = |data| {
+        let what = "its database lies on /mnt/a disk, of 3, 250 of 500 bytes free";
+        data["observed"] = json!([{ "what": what, "by": data["node"], "ageSeconds": 0.0 }]);
+    };
 
-    for edit in [without_text, without_fields] {
-        assert_eq!(mount(&edited(&events, edit)).as_deref(), Some("/var/lib/eventstore"));
-    }
-    assert_eq!(mount(&edited(&edited(&events, without_text), without_fields)), None);
+    let old = edited(&events, without_fields);
+    assert_eq!(mount(&edited(&events, with_old_text)).as_deref(), Some("/var/lib/eventstore"));
+    assert_eq!(mount(&edited(&old, with_old_text)).as_deref(), Some("/mnt/a disk, of 3"));
+    assert_eq!(mount(&old), None);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

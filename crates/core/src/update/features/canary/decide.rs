@@ -100,7 +100,7 @@ impl DecisionContext<'_> {
             return Some(Next::Electing(failure));
         }
 
-        let lifecycle = self.lifecycle()?;
+        let lifecycle = self.lifecycle_context()?;
         let node = &canary.selected.node;
         let leader = self.leader().map(|(member, _)| &member.node);
         // Medians from different machines are not compared.
@@ -157,7 +157,7 @@ impl DecisionContext<'_> {
         if let Some((found, check)) = self.update.cannot_fail_over() {
             return Some(self.park_elections(found, &check));
         }
-        if let Some(not_allowed) = self.lifecycle()?.election_not_allowed() {
+        if let Some(not_allowed) = self.lifecycle_context()?.election_not_allowed() {
             return Some(not_allowed.into());
         }
         self.approval(canary)
@@ -194,7 +194,7 @@ impl DecisionContext<'_> {
             return Some(Next::Electing(Decision::record(replaced)));
         }
 
-        let Some(blocked) = self.lifecycle()?.resignation_blocked(node) else {
+        let Some(blocked) = self.lifecycle_context()?.resignation_blocked(node) else {
             return self.elect(canary, ElectionPurpose::Recovery);
         };
 

@@ -88,7 +88,7 @@ impl DecisionContext<'_> {
         let leader = &requested.node;
         self.if_due(*intent, leader, || {
             // The cluster may have changed while the intent was appended.
-            let lifecycle = self.lifecycle()?;
+            let lifecycle = self.lifecycle_context()?;
             let blocked = match requested.purpose {
                 ElectionPurpose::Recovery => lifecycle.resignation_blocked(leader),
                 ElectionPurpose::Canary | ElectionPurpose::Baseline => lifecycle.election_blocked(leader),

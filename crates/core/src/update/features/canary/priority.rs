@@ -121,7 +121,7 @@ impl DecisionContext<'_> {
 
         // A node that stays unresponsive blocks neither the end of the update nor a rollback, which may repair it.
         let is_unwanted = self.is_cancelled_or_rolling_back() || self.state.failure.is_some();
-        if is_unwanted && self.lifecycle().is_none_or(|lifecycle| lifecycle.is_priority_unrestorable(node)) {
+        if is_unwanted && self.lifecycle_context().is_none_or(|lifecycle| lifecycle.is_priority_unrestorable(node)) {
             return Restoration::Skipped;
         }
 
@@ -148,7 +148,9 @@ impl DecisionContext<'_> {
         if !is_out_of_attempts && waited <= PERSON_AFTER {
             return Restoration::Pending;
         }
-        if is_unwanted && self.lifecycle().is_some_and(|lifecycle| lifecycle.cluster.verdict(node).is_unresponsive()) {
+        if is_unwanted
+            && self.lifecycle_context().is_some_and(|lifecycle| lifecycle.cluster.verdict(node).is_unresponsive())
+        {
             return Restoration::Pending;
         }
         Restoration::Failed

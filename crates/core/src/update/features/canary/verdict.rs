@@ -220,7 +220,7 @@ impl DecisionContext<'_> {
     }
 
     fn failure_after_pause(&self, canary: &Canary, interrupted: &CanaryStarted) -> Option<Failure<'_>> {
-        let lifecycle = self.lifecycle()?;
+        let lifecycle = self.lifecycle_context()?;
         if self.has_canary_restarted(interrupted) {
             return Some(Failure::Restarted);
         }
@@ -269,7 +269,7 @@ impl DecisionContext<'_> {
         let spec = self.update.spec.canary?;
         let node = &canary.selected.node;
         let Some((_, entry)) = self.leader().filter(|(leader, _)| leader.node == *node) else {
-            let lifecycle = self.lifecycle()?;
+            let lifecycle = self.lifecycle_context()?;
             return match lifecycle.election_blocked(node) {
                 Some(blocked) => Some(blocked.into()),
                 None => Some(self.measuring(canary)),
