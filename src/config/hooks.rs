@@ -19,6 +19,10 @@ pub struct Hooks {
 }
 
 impl Hooks {
+    pub(crate) fn includes(&self, command: &str) -> bool {
+        [&self.before_node, &self.after_node, &self.while_out].into_iter().flatten().any(|hook| hook == command)
+    }
+
     /// Whether `address` is a health check URL that is configured as `before_node` or `while_out`.
     pub fn asks(&self, address: &str) -> bool {
         let health_checks = [&self.before_node, &self.while_out];

@@ -28,6 +28,7 @@ use super::start::StartBody;
 use super::steer::{SteeringBody, carry_out, outcome, parse_command};
 use super::view::{ClusterView, EventView, UpdateView};
 use super::{ServerState, events, freeze, links, metrics, nodes, page, plan, start};
+use crate::app::done_by::done_by;
 use crate::app::names::{fresh_id, update_id};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -150,7 +151,7 @@ async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Ext
     let views = polls.iter().map(|(name, nodes)| {
         let updates = cache.clusters.get(name).unwrap_or(&unread);
         let types = types.iter().find(|(cluster, _)| cluster == name).and_then(|(_, types)| types.as_deref());
-        ClusterView::of(name, updates, nodes.as_deref(), types, &caller, &*server.clock)
+        ClusterView::of(name, updates, nodes.as_deref(), types, &caller, &server.config, &*server.clock)
     });
 
     Json(json!({
@@ -230,6 +231,9 @@ async fn update(
         // An old poll could show the node before it went down.
         let poll = cluster.get_fresh(nodes::MAX_WAIT).await;
         account = loaded.tracked.account_checked_by(&loaded.heard, poll.as_deref(), &*server.clock);
+    }
+    if let Some(later) = done_by(&loaded.tracked, &*server.log, &*server.clock).await {
+        account.set_done_by(later);
     }
     Ok(Json(UpdateView::of(&loaded, account, &caller)))
 }

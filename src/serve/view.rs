@@ -7,10 +7,11 @@ use serde::Serialize;
 use super::cache::{ClusterUpdates, LoadedUpdate};
 use super::effects::{EffectContext, describe_effect};
 use super::instance_types::InstanceTypes;
-use super::permissions::Caller;
+use super::permissions::{Caller, Permission};
 use super::rollback_steps::{RollbackStep, rollback_steps};
 use super::steer::{SteeringCommand, awaited, offered};
 use crate::codec::event_data;
+use crate::config::Config;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision};
@@ -88,6 +89,10 @@ impl UpdateView {
 
         let mut commands = offered(&loaded.tracked);
         commands.retain(|command| caller.authorize(*command, state).is_ok());
+        // The retry of an ended update requests its operation again.
+        if has_ended && caller.authorize_operation(update.spec()).is_err() {
+            commands.retain(|command| *command != SteeringCommand::Retry);
+        }
         let skipped = gate_override(update);
         let may_roll_back = commands.contains(&SteeringCommand::Rollback);
         let rollback_steps = if may_roll_back { rollback_steps(state, &account.status) } else { Vec::new() };
@@ -144,6 +149,9 @@ fn recommended(
 ) -> Option<SteeringCommand> {
     // The cluster needs a repair first.
     if account.status.is_impaired() {
+        return None;
+    }
+    if account.done_by.is_some() {
         return None;
     }
 
@@ -293,6 +301,12 @@ pub(super) struct ClusterView {
     steps: Vec<Step>,
     nodes: Vec<NodeView>,
     out_of_service: Vec<OutOfService>,
+    /// Whether the cluster has no update, or its latest completed or was cancelled before it selected a node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    idle: bool,
+    /// The names of the commands that the caller may request without arguments, and that are no hooks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    runnable: Vec<String>,
     /// The active update, or else the latest.
     update: Option<UpdateView>,
 }
@@ -304,6 +318,7 @@ impl ClusterView {
         nodes: Option<&ClusterPoll>,
         types: Option<&InstanceTypes>,
         caller: &Caller,
+        config: &Config,
         clock: &dyn Clock,
     ) -> Self {
         let loaded = updates.active_or_latest();
@@ -355,9 +370,28 @@ impl ClusterView {
             steps,
             nodes: members.into_iter().map(node_view).collect(),
             out_of_service,
+            idle: loaded.is_none_or(is_idle_after),
+            runnable: if caller.permissions.contains(&Permission::Run) { runnable(name, config) } else { Vec::new() },
             update,
         }
     }
+}
+
+fn is_idle_after(latest: &LoadedUpdate) -> bool {
+    match latest.tracked.state().verdict() {
+        Verdict::Completed => true,
+        Verdict::Cancelled => !latest.tracked.as_recent().has_started(),
+        Verdict::Running | Verdict::Parked | Verdict::Failed | Verdict::Rejected => false,
+    }
+}
+
+fn runnable(cluster: &ClusterName, config: &Config) -> Vec<String> {
+    let is_hook = |name: &str| config.clusters.values().any(|cluster| cluster.hooks.includes(name));
+    let offered = config
+        .commands
+        .iter()
+        .filter(|(name, command)| command.may_run_on(cluster) && command.arguments.is_empty() && !is_hook(name));
+    offered.map(|(name, _)| name.clone()).collect()
 }
 
 /// Returns the type that EC2 reported for a member, unless `update` may have changed it since.

@@ -25,7 +25,7 @@ fn every_file_can_be_a_variable_that_no_child_inherits() {
     fixture.set_env([
         ("ESDB_ROLLOUT_CONFIG", "env:CONFIGURATION"),
         ("CONFIGURATION", &configuration),
-        ("REQUEST", r#"{"targetInstanceType": "m6i.xlarge", "nodes": ["esdb-4"]}"#),
+        ("REQUEST", r#"{"targetInstanceType": "m6i.xlarge", "nodes": ["node-4"]}"#),
         ("TMPDIR", "/does-not-exist"),
     ]);
     let apply = ["apply", "--from", "env:REQUEST", "--yes"];

@@ -11,7 +11,7 @@ pub const JSON_HELP: &str = "\
 --output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), update,
 cluster, strategy, operation {name, and its arguments}, targetInstanceType, by, why, requestedAt, seconds, worker,
 paused, cancelling, inHand (the current node), nodes, elections and notRunning. Where applicable it adds holdCapacity,
-probe, canary, rollbackOf, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone,
+probe, canary, rollbackOf, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone, doneBy,
 unmeasuredSeconds, drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}},
 serverVersions (by node), workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
 waivers[] {check, node, by, why, until}, code, remedy, reasons and, after the end or on hold,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
+use crate::app::done_by::done_by;
 use crate::app::failure::Failure;
 use crate::app::names::{cluster_or_only, update_id};
 use crate::app::poll::ClusterClients;
@@ -23,6 +24,7 @@ use crate::cli::output::display::ShownWait;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, note_screen, print, print_screen};
 use crate::cli::output::status::show_status;
+use crate::cli::output::terminal::shown_id;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
@@ -145,6 +147,9 @@ pub async fn execute(
             let is_frozen = account.progress.waiting.as_ref().is_some_and(|why| why.code == FROZEN);
             let freezes = Vec::from_iter(freezes.lines(clock.wall()).filter(|_| !is_frozen));
             let mut notes = scheduled;
+            if let Some(later) = account.done_by {
+                notes.push(format!("Update {} has since done this work, so no retry is needed.", shown_id(later)));
+            }
             if observed.is_led() {
                 notes.extend(kept_nodes_note(&observed.tracked, log, clock).await);
             }
@@ -256,11 +261,17 @@ impl Sources<'_> {
         };
         let freeze_cluster = if output == StatusOutput::Article { None } else { cluster };
         let events_cluster = if output == StatusOutput::Table { cluster } else { None };
-        let (account, freezes, scheduled) = tokio::join!(
+        let has_later_updates = cluster.is_some() && !is_latest;
+        let later = async { if has_later_updates { done_by(&observed.tracked, log, clock).await } else { None } };
+        let (mut account, later, freezes, scheduled) = tokio::join!(
             self.account(&observed),
+            Box::pin(later),
             ActiveFreezes::read(freeze_cluster, log, clock),
             scheduled_events(log, clock, events_cluster)
         );
+        if let Some(later) = later {
+            account.set_done_by(later);
+        }
         Ok(Box::new(Shown { observed, account, freezes, scheduled }))
     }
 

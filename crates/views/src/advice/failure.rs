@@ -80,10 +80,19 @@ impl FailureSummary {
         Some(summary)
     }
 
+    pub(crate) fn drop_retry(&mut self, update: UpdateId) {
+        let retry = retry_command(update);
+        self.steps.retain(|step| step.command.as_ref() != Some(&retry));
+    }
+
     /// Whether it has everything that this notice says.
     pub fn replaces(&self, notice: &Notice) -> bool {
         self.code == reason::CANARY_FAILED && notice.code == self.code && notice.title.is_none()
     }
+}
+
+fn retry_command(update: UpdateId) -> String {
+    format!("esdb-rollout retry {update}")
 }
 
 /// What a summary is derived from.
@@ -227,7 +236,7 @@ impl Facts<'_> {
     }
 
     fn retry(&self) -> Step {
-        Step::run(Action::Remedy, format!("esdb-rollout retry {}", self.id))
+        Step::run(Action::Remedy, retry_command(self.id))
     }
 
     /// The option for the nodes that have kept their new type, if there are any.

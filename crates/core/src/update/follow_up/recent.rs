@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{is_completed, overwrite};
-use crate::domain::ids::{ClusterName, UpdateId};
+use super::{is_completed, overwrite, requests_type};
+use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::event::Operation;
 use crate::lifecycle::state::{End, State};
 use crate::update::Update;
@@ -67,6 +67,34 @@ impl<'a> RecentUpdate<'a> {
     /// Whether it left a node changed, or had one to restore when it was rolled back.
     pub fn changed_a_node(self) -> bool {
         self.left_a_node_changed() || (self.has_started() && self.state().rolls_back())
+    }
+
+    /// Whether it has a plan, and has ended without completing it.
+    pub fn left_work(self) -> bool {
+        self.state().plan.is_some() && self.state().end.is_some() && !is_completed(self)
+    }
+
+    /// Whether this later update of the cluster has done what `earlier` left, so that a retry would only repeat it.
+    pub fn did_the_work_of(self, earlier: RecentUpdate<'_>) -> bool {
+        let (Some(plan), Some(request)) = (&earlier.state().plan, &earlier.state().request) else { return false };
+        let operation = &earlier.update.spec().operation;
+        if !earlier.left_work() || !is_completed(self) || self.update.spec().operation != *operation {
+            return false;
+        }
+
+        let mut left = Vec::from_iter(plan.order.iter().filter(|node| !earlier.state().is_finished(node)));
+        // It failed after its last node, so no node's result can be trusted.
+        if left.is_empty() {
+            left.extend(&plan.order);
+        }
+
+        let has_requested_type = |node: &NodeName| {
+            let planned = self.state().member(node).map(|member| &member.new_type);
+            self.state().types.get(node).or(planned).is_some_and(|found| requests_type(request, node, found))
+        };
+        let is_done =
+            |node| self.state().is_finished(node) && (*operation != Operation::Resize || has_requested_type(node));
+        left.into_iter().all(is_done)
     }
 
     /// Whether it was rolled back while it ran, and so needs no undo.

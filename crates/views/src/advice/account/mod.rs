@@ -47,6 +47,9 @@ pub struct UpdateStatus {
     /// The cause and the next steps, if the update has ended or is on hold after a failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failure: Option<FailureSummary>,
+    /// The later update that has done what this one left.
+    #[serde(rename = "doneBy", skip_serializing_if = "Option::is_none")]
+    pub done_by: Option<UpdateId>,
     /// The nodes that are down or out of service.
     #[serde(skip)]
     pub absences: Vec<Absence>,
@@ -126,6 +129,7 @@ impl UpdateStatus {
             failure: FailureSummary::of(&progress, state, history),
             worker_gaps: worker_gaps(&progress, history, now),
             operator_actions: operator_actions::latest(history.recorded()),
+            done_by: None,
             steps_of_another: None,
             only_needs_apply: situation.only_needs_apply(),
             if_killed: situation.if_killed(&status.steps),
@@ -159,6 +163,14 @@ impl UpdateStatus {
     /// Whether its `apply` has gone, and it waits for no `resume` or `approve`.
     pub fn only_needs_apply(&self) -> bool {
         self.only_needs_apply
+    }
+
+    /// Records which later update has done this one's work. A retry would only repeat that, so none is advised.
+    pub fn set_done_by(&mut self, later: UpdateId) {
+        self.done_by = Some(later);
+        if let Some(failure) = &mut self.failure {
+            failure.drop_retry(self.progress.update);
+        }
     }
 
     /// Adds lines to the notes of the frame.
