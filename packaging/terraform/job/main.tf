@@ -1,0 +1,101 @@
+# Runs esdb-rollout as a Fargate task, under a Step Functions state machine that repeats the task if it dies.
+# docs/how-to/run-in-the-vpc.md explains how to use it.
+
+terraform {
+  required_version = ">= 1.5"
+
+  required_providers {
+    aws = {
+      source  = "hashicorp/aws"
+      version = ">= 6.0"
+    }
+  }
+}
+
+data "aws_caller_identity" "current" {}
+data "aws_partition" "current" {}
+data "aws_region" "current" {}
+
+locals {
+  partition = data.aws_partition.current.partition
+  region    = data.aws_region.current.region
+  scope     = "${local.region}:${data.aws_caller_identity.current.account_id}"
+  container = "esdb-rollout"
+
+  environment = merge(var.files, {
+    CONFIG              = var.configuration
+    ESDB_ROLLOUT_CONFIG = "env:CONFIG"
+
+    # The requester in an update's history.
+    USER = var.name
+
+    # A Fargate task has no instance metadata, and cannot run on one of the cluster's instances.
+    AWS_EC2_METADATA_DISABLED = "true"
+    ESDB_ROLLOUT_OWN_INSTANCE = "i-00000000000000000"
+  })
+}
+
+resource "aws_ecs_cluster" "job" {
+  name = var.name
+}
+
+resource "aws_cloudwatch_log_group" "job" {
+  name              = "/ecs/${var.name}"
+  retention_in_days = 365
+}
+
+resource "aws_ecs_task_definition" "job" {
+  family                   = var.name
+  requires_compatibilities = ["FARGATE"]
+  network_mode             = "awsvpc"
+  cpu                      = 256
+  memory                   = 512
+  task_role_arn            = module.task_role.role_arn
+  execution_role_arn       = aws_iam_role.execution.arn
+
+  runtime_platform {
+    operating_system_family = "LINUX"
+    cpu_architecture        = var.cpu_architecture
+  }
+
+  container_definitions = jsonencode([{
+    name                   = local.container
+    image                  = var.image
+    essential              = true
+    readonlyRootFilesystem = true
+    linuxParameters        = { initProcessEnabled = true }
+    environment            = [for name, value in local.environment : { name = name, value = value }]
+    secrets                = [for name, arn in var.secrets : { name = name, valueFrom = arn }]
+
+    # After SIGTERM, `apply` returns its node to service. This is the longest time that Fargate allows for that.
+    stopTimeout = 120
+
+    logConfiguration = {
+      logDriver = "awslogs"
+      options = {
+        awslogs-group         = aws_cloudwatch_log_group.job.name
+        awslogs-region        = local.region
+        awslogs-stream-prefix = "job"
+      }
+    }
+  }])
+
+  depends_on = [aws_iam_role_policy.execution]
+
+  lifecycle {
+    # A running execution may need the family's latest revision at any moment.
+    create_before_destroy = true
+
+    precondition {
+      condition     = length(setintersection(keys(var.files), keys(var.secrets))) == 0
+      error_message = "`files` and `secrets` have a name in common. Rename one of them."
+    }
+
+    precondition {
+      condition = alltrue([
+        for name in concat(keys(var.files), keys(var.secrets)) : !can(regex("^(CONFIG|REQUEST|USER)$", name))
+      ])
+      error_message = "The module sets CONFIG, REQUEST and USER itself. Use other names in `files` and `secrets`."
+    }
+  }
+}

@@ -1,0 +1,291 @@
+# The state machine turns its input into a job, runs the job's task, and acts on the exit code.
+#
+# Nothing can catch the error of a path that does not exist, so each optional field is tested before it is read.
+# No state has a timeout, because `apply` must keep running for as long as a node is down.
+
+# Its random ID is hashed into each trigger's update ID, so that no other database user can predict that ID.
+resource "terraform_data" "salt" {}
+
+locals {
+  max_attempts        = 6
+  first_delay_seconds = 15
+  see_logs            = "The output is in the log group ${aws_cloudwatch_log_group.job.name}."
+
+  # The exit codes that a repetition would not change. A text must have no apostrophe or brace, for States.Format.
+  outcomes = {
+    InvalidInput  = { code = 2, text = "the input or the configuration is invalid. Correct it, and start another execution." }
+    Refused       = { code = 3, text = "it was refused. Fix what the output reports, and start another execution." }
+    UpdateFailed  = { code = 4, text = "the update failed, and all nodes are running. The command status shows the cause." }
+    NodeDown      = { code = 5, text = "a node is down. The command status shows how to bring it back." }
+    Cancelled     = { code = 6, text = "the update was cancelled or rolled back. The command status shows the types of the nodes." }
+    NeedsOperator = { code = 7, text = "the update is paused or parked, or waits for an approval. Run the command that status shows, and then continue the update in another execution." }
+    TimedOut      = { code = 8, text = "the --timeout expired. The command status shows whether the update is still running." }
+  }
+
+  # `has["$.a"]` is the condition that the field exists, and `has_string["$.a"]` that it is also a string.
+  has = {
+    for path in [
+      "$.command", "$.command[0]", "$.update", "$.recover", "$.request", "$.onlyFrom", "$.event", "$.source",
+      "$.detail.input", "$.stopped.command", "$.stopped.recover", "$.stopped.source", "$.ended.Cause",
+      "$.ended.task.Containers[0]", "$.ended.containers[0].ExitCode",
+    ] : path => { Variable = path, IsPresent = true }
+  }
+  has_string = { for path, exists in local.has : path => { And = [exists, { Variable = path, IsString = true }] } }
+
+  input_states = {
+    ReadInput = {
+      Type = "Choice"
+      Choices = [
+        merge(local.has["$.command"], { Next = "CheckCommand" }),
+        merge(local.has_string["$.update"], { Next = "PrepareUpdate" }),
+        { And = [local.has["$.recover"], { Variable = "$.recover", BooleanEquals = true }], Next = "PrepareRecovery" },
+        { And = [local.has["$.source"], { Variable = "$.source", StringEquals = "aws.states" }], Next = "HasStoppedInput" },
+        { And = [local.has["$.request"], local.has_string["$.event"]], Next = "DeriveId" },
+        { And = [local.has["$.request"], local.has["$.onlyFrom"]], Next = "GenerateId" },
+      ]
+      # The program refuses an unknown field, so it also reports a mistyped key of the other forms.
+      Default = "WrapRequest"
+    }
+
+    CheckCommand = {
+      Type    = "Choice"
+      Choices = [{ And = [{ Variable = "$.command", IsString = false }, local.has["$.command[0]"]], Next = "PrepareCommand" }]
+      Default = "InvalidCommand"
+    }
+    PrepareCommand = {
+      Type = "Pass"
+      Parameters = {
+        job          = { "arguments.$" = "$.command", request = "{}", subject = "The command", repeats = false, output = {} }
+        "hasApply.$" = "States.ArrayContains($.command, 'apply')"
+      }
+      Next = "IsApply"
+    }
+    IsApply = {
+      Type    = "Choice"
+      Choices = [{ Variable = "$.hasApply", BooleanEquals = true, Next = "InvalidCommand" }]
+      Default = "FirstAttempt"
+    }
+    InvalidCommand = {
+      Type  = "Fail"
+      Error = "InvalidInput"
+      Cause = "A command is a list of arguments without apply, such as {\"command\": [\"doctor\"]}. Instead of apply, give a request, {\"update\": \"ID\"} or {\"recover\": true} as the input."
+    }
+
+    PrepareUpdate = {
+      Type = "Pass"
+      Parameters = {
+        job = {
+          "arguments.$" = "States.Array('apply', '--yes', '--update', $.update)"
+          request       = "{}"
+          "subject.$"   = "States.Format('Update {}', $.update)"
+          repeats       = true
+          output        = { "update.$" = "$.update" }
+        }
+      }
+      Next = "FirstAttempt"
+    }
+
+    # The input is the event of a stopped execution. A recovery pauses any update, so a stopped command must not start
+    # one. Neither does a stopped recovery, which could otherwise never be stopped.
+    HasStoppedInput = {
+      Type    = "Choice"
+      Choices = [merge(local.has_string["$.detail.input"], { Next = "ParseStoppedInput" })]
+      Default = "PrepareRecovery"
+    }
+    ParseStoppedInput = {
+      Type       = "Pass"
+      Parameters = { "stopped.$" = "States.StringToJson($.detail.input)" }
+      Next       = "NeedsRecovery"
+    }
+    NeedsRecovery = {
+      Type = "Choice"
+      Choices = [{
+        Or   = [local.has["$.stopped.command"], local.has["$.stopped.recover"], local.has["$.stopped.source"]]
+        Next = "NoRecovery"
+      }]
+      Default = "PrepareRecovery"
+    }
+    NoRecovery = { Type = "Succeed" }
+    PrepareRecovery = {
+      Type = "Pass"
+      Result = {
+        job = { arguments = ["apply", "--yes", "--recover"], request = "{}", subject = "The recovery", repeats = true, output = {} }
+      }
+      Next = "FirstAttempt"
+    }
+
+    WrapRequest = { Type = "Pass", Parameters = { "request.$" = "$" }, Next = "GenerateId" }
+    GenerateId  = { Type = "Pass", Parameters = { "id.$" = "States.UUID()" }, ResultPath = "$.new", Next = "HasOnlyFrom" }
+    # An event that is delivered twice gets the same ID, and so requests only one update.
+    DeriveId = {
+      Type       = "Pass"
+      Parameters = { "id.$" = "States.Hash(States.Format('${terraform_data.salt.id} {}', $.event), 'MD5')" }
+      ResultPath = "$.new"
+      Next       = "HasOnlyFrom"
+    }
+    HasOnlyFrom = {
+      Type = "Choice"
+      Choices = [
+        merge(local.has_string["$.onlyFrom"], { Next = "PrepareGuardedRequest" }),
+        merge(local.has["$.onlyFrom"], { Next = "InvalidOnlyFrom" }),
+      ]
+      Default = "PrepareRequest"
+    }
+    InvalidOnlyFrom = {
+      Type  = "Fail"
+      Error = "InvalidInput"
+      Cause = "Give onlyFrom as one string, such as \"m6i.large,m6i.xlarge\"."
+    }
+  }
+
+  request_states = {
+    for name, options in { PrepareRequest = "", PrepareGuardedRequest = ", '--only-from', $.onlyFrom" } : name => {
+      Type                                = "Pass"
+      Parameters = {
+        job = {
+          "arguments.$" = "States.Array('apply', '--yes', '--id', $.new.id, '--from', 'env:REQUEST'${options})"
+          "request.$"   = "States.JsonToString($.request)"
+          "subject.$"   = "States.Format('Update {}', $.new.id)"
+          repeats       = true
+          output        = { "update.$" = "$.new.id" }
+        }
+      }
+      Next = "FirstAttempt"
+    }
+  }
+
+  task_states = {
+    FirstAttempt = {
+      Type       = "Pass"
+      Result     = { number = 1, delaySeconds = local.first_delay_seconds }
+      ResultPath = "$.attempt"
+      Next       = "RunTask"
+    }
+    RunTask = {
+      Type     = "Task"
+      Resource = "arn:${local.partition}:states:::ecs:runTask.sync"
+      Parameters = {
+        Cluster    = aws_ecs_cluster.job.arn
+        LaunchType = "FARGATE"
+        # An execution keeps its definition, so a revision here could be deregistered before the next attempt.
+        TaskDefinition = aws_ecs_task_definition.job.family
+        NetworkConfiguration = {
+          AwsvpcConfiguration = {
+            Subnets        = var.subnet_ids
+            SecurityGroups = var.security_group_ids
+            AssignPublicIp = var.assign_public_ip ? "ENABLED" : "DISABLED"
+          }
+        }
+        Overrides = {
+          ContainerOverrides = [{
+            Name        = local.container
+            "Command.$" = "$.job.arguments"
+            Environment = [{ Name = "REQUEST", "Value.$" = "$.job.request" }]
+          }]
+        }
+      }
+      ResultSelector = { "task.$" = "$" }
+      ResultPath     = "$.ended"
+      Catch          = [{ ErrorEquals = ["States.ALL"], ResultPath = "$.ended", Next = "ErrorDescribesTask" }]
+      Next           = "HasContainers"
+    }
+
+    # The task's description is either the result or an error's cause. Only our container's exit code counts, because
+    # the state also fails for a container that AWS has added.
+    ErrorDescribesTask = {
+      Type = "Choice"
+      Choices = [{
+        And = [
+          { Variable = "$.ended.Error", StringEquals = "States.TaskFailed" },
+          local.has["$.ended.Cause"],
+          { Variable = "$.ended.Cause", StringMatches = "{*}" },
+        ]
+        Next = "ParseError"
+      }]
+      Default = "CanRepeat"
+    }
+    ParseError = {
+      Type       = "Pass"
+      Parameters = { "task.$" = "States.StringToJson($.ended.Cause)" }
+      ResultPath = "$.ended"
+      Next       = "HasContainers"
+    }
+    HasContainers = {
+      Type    = "Choice"
+      Choices = [merge(local.has["$.ended.task.Containers[0]"], { Next = "FindContainer" })]
+      Default = "CanRepeat"
+    }
+    FindContainer = {
+      Type       = "Pass"
+      Parameters = { "containers.$" = "$.ended.task.Containers[?(@.Name == '${local.container}')]" }
+      ResultPath = "$.ended"
+      Next       = "HasExitCode"
+    }
+    HasExitCode = {
+      Type    = "Choice"
+      Choices = [merge(local.has["$.ended.containers[0].ExitCode"], { Next = "SelectContainer" })]
+      Default = "CanRepeat"
+    }
+    SelectContainer = {
+      Type       = "Pass"
+      Parameters = { "container.$" = "$.ended.containers[0]" }
+      ResultPath = "$.ended"
+      Next       = "ReadExitCode"
+    }
+    ReadExitCode = {
+      Type = "Choice"
+      Choices = [
+        for name, outcome in merge(local.outcomes, { Succeeded = { code = 0 } }) :
+        { Variable = "$.ended.container.ExitCode", NumericEquals = outcome.code, Next = name }
+      ]
+      Default = "CanRepeat"
+    }
+    Succeeded = { Type = "Succeed", OutputPath = "$.job.output" }
+
+    CanRepeat = {
+      Type = "Choice"
+      Choices = [
+        { Variable = "$.job.repeats", BooleanEquals = false, Next = "CommandFailed" },
+        { Variable = "$.attempt.number", NumericLessThan = local.max_attempts, Next = "Delay" },
+      ]
+      Default = "AttemptsExhausted"
+    }
+    Delay = { Type = "Wait", SecondsPath = "$.attempt.delaySeconds", Next = "NextAttempt" }
+    NextAttempt = {
+      Type = "Pass"
+      Parameters = {
+        "number.$"       = "States.MathAdd($.attempt.number, 1)"
+        "delaySeconds.$" = "States.MathAdd($.attempt.delaySeconds, $.attempt.delaySeconds)"
+      }
+      ResultPath = "$.attempt"
+      Next       = "RunTask"
+    }
+  }
+
+  failures = merge({ for name, outcome in local.outcomes : name => outcome.text }, {
+    CommandFailed     = "it failed, and is not repeated. If it has no output, the history of this execution shows why its task stopped."
+    AttemptsExhausted = "the task failed ${local.max_attempts} times, so a node may be down. The history of this execution shows why each task stopped. Fix that, and then continue or recover the update in another execution."
+  })
+
+  failure_states = {
+    for name, text in local.failures : name => {
+      Type      = "Fail"
+      Error     = name
+      CausePath = "States.Format('{}: ${text} ${local.see_logs}', $.job.subject)"
+    }
+  }
+}
+
+resource "aws_sfn_state_machine" "job" {
+  name     = var.name
+  role_arn = aws_iam_role.state_machine.arn
+
+  definition = jsonencode({
+    Comment = "Runs esdb-rollout as a Fargate task"
+    StartAt = "ReadInput"
+    States  = merge(local.input_states, local.request_states, local.task_states, local.failure_states)
+  })
+
+  # Step Functions creates its rule for ECS with this role, when the state machine is created.
+  depends_on = [aws_iam_role_policy.state_machine]
+}

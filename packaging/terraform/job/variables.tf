@@ -1,0 +1,170 @@
+variable "name" {
+  description = "The name of the state machine, and of the resources that belong to it."
+  type        = string
+  default     = "esdb-rollout"
+
+  validation {
+    condition     = can(regex("^[A-Za-z0-9_-]{1,48}$", var.name))
+    error_message = "Expected at most 48 letters, digits, hyphens and underscores."
+  }
+}
+
+variable "image" {
+  description = "The esdb-rollout image, with a tag or a digest."
+  type        = string
+}
+
+variable "cpu_architecture" {
+  description = "The image's architecture: X86_64 or ARM64."
+  type        = string
+  default     = "X86_64"
+}
+
+variable "subnet_ids" {
+  description = "The subnets in which the task may run. They need a route to every node, and to AWS's APIs."
+  type        = list(string)
+
+  validation {
+    condition     = length(var.subnet_ids) > 0
+    error_message = "Expected at least one subnet with a route to the nodes."
+  }
+}
+
+variable "security_group_ids" {
+  description = "The task's security groups. The nodes must accept connections from one of them."
+  type        = list(string)
+
+  validation {
+    condition     = length(var.security_group_ids) > 0
+    error_message = "Expected at least one security group from which the nodes accept connections."
+  }
+}
+
+variable "assign_public_ip" {
+  description = "Whether the task gets a public address, which it needs in a subnet with neither NAT nor VPC endpoints."
+  type        = bool
+  default     = false
+}
+
+variable "configuration" {
+  description = "The text of esdb-rollout.toml, for one cluster. It names each file as env:NAME, from `files` or `secrets`."
+  type        = string
+
+  validation {
+    condition     = !can(regex("(?m)^[^#\\n]*(esdb|kurrentdb)(\\+discover)?://[^/?\\s]*@", var.configuration))
+    error_message = "The connection string has a login, which Terraform and ECS would store as plain text. Put user:password into a secret, list that in `secrets` as LOGIN, and set credentials_file = \"env:LOGIN\"."
+  }
+
+  validation {
+    condition     = length(distinct(regexall("(?m)^\\s*\\[clusters\\.([^.\\]]+)", var.configuration))) <= 1
+    error_message = "The configuration has several clusters, so a recovery could not select one. Use one module for each cluster."
+  }
+}
+
+variable "files" {
+  description = "The contents of the files that are not secret, such as a CA certificate, by the NAME in env:NAME."
+  type        = map(string)
+  default     = {}
+}
+
+variable "secrets" {
+  description = "The ARNs of the Secrets Manager secrets that hold the other files, by the NAME in env:NAME."
+  type        = map(string)
+  default     = {}
+
+  validation {
+    condition     = alltrue([for arn in values(var.secrets) : can(regex("^arn:[^:]+:secretsmanager:[^:]+:[0-9]+:secret:[^:]+", arn))])
+    error_message = "Expected ARNs, not values. Store each value in Secrets Manager, and give the ARN of its secret."
+  }
+}
+
+variable "secret_kms_key_arns" {
+  description = "The customer managed keys of those secrets. Without them, the task cannot start."
+  type        = list(string)
+  default     = []
+}
+
+variable "tag_key" {
+  description = "The key of the tag that marks the cluster's instances and its Auto Scaling group."
+  type        = string
+  default     = "Cluster"
+}
+
+variable "tag_value" {
+  description = "The value of that tag. The task can change only resources that have it."
+  type        = string
+}
+
+variable "kms_key_arns" {
+  description = "The customer managed keys of the instances' volumes. Without them, a stopped instance cannot start."
+  type        = list(string)
+  default     = []
+}
+
+variable "hold_capacity" {
+  description = "Whether to allow capacity reservations, for requests that hold capacity."
+  type        = bool
+  default     = false
+}
+
+variable "auto_scaling_groups" {
+  description = "The cluster's `auto_scaling_groups` setting in the configuration."
+  type        = string
+  default     = "refuse"
+}
+
+variable "schedules" {
+  description = "Updates to start on a schedule, by name. `expression` is EventBridge Scheduler's, and `request` is JSON."
+  type = map(object({
+    expression = string
+    time_zone  = optional(string, "UTC")
+    request    = string
+    only_from  = optional(list(string), [])
+  }))
+  default = {}
+
+  validation {
+    condition     = alltrue([for trigger in values(var.schedules) : can(keys(jsondecode(trigger.request)))])
+    error_message = "Expected each request as a JSON object, such as jsonencode({ targetInstanceType = \"m6i.xlarge\" })."
+  }
+
+  validation {
+    condition = alltrue([
+      for trigger in values(var.schedules) :
+      length(trigger.only_from) > 0 || !can(regex("\"[Tt]argetInstanceType\"", trigger.request))
+    ])
+    error_message = "A resize could undo another one. Add only_from, with the types that it may replace, such as [\"m6i.large\"]."
+  }
+
+  validation {
+    condition     = alltrue([for trigger in values(var.schedules) : !can(regex("\"(notBefore|supersedes)\"\\s*:", trigger.request))])
+    error_message = "A request that repeats cannot name one time or one update. Remove notBefore and supersedes."
+  }
+}
+
+variable "alarms" {
+  description = "Updates to start when a CloudWatch alarm enters the state ALARM, by the alarm's name. `request` is JSON."
+  type = map(object({
+    request   = string
+    only_from = optional(list(string), [])
+  }))
+  default = {}
+
+  validation {
+    condition     = alltrue([for trigger in values(var.alarms) : can(keys(jsondecode(trigger.request)))])
+    error_message = "Expected each request as a JSON object, such as jsonencode({ targetInstanceType = \"m6i.xlarge\" })."
+  }
+
+  validation {
+    condition = alltrue([
+      for trigger in values(var.alarms) :
+      length(trigger.only_from) > 0 || !can(regex("\"[Tt]argetInstanceType\"", trigger.request))
+    ])
+    error_message = "A resize could undo another one. Add only_from, with the types that it may replace, such as [\"m6i.large\"]."
+  }
+
+  validation {
+    condition     = alltrue([for trigger in values(var.alarms) : !can(regex("\"(notBefore|supersedes)\"\\s*:", trigger.request))])
+    error_message = "A request that repeats cannot name one time or one update. Remove notBefore and supersedes."
+  }
+}
