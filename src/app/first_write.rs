@@ -19,7 +19,7 @@ use crate::ports::{ClusterAdmin, EventLog, ReadError};
 use crate::worker::{Commands, REVIEW_STREAM, first_gossip, freeze_stream, probe_needs_consent, probe_stream};
 
 /// The prefixes of all streams that this program and its projections write. The filter in
-/// docs/how-to/prepare-applications.md lists them.
+/// docs/how-to/first-resize.md lists them.
 const STREAM_PREFIXES: [&str; 7] = [
     "clusterUpdate",
     ADMISSION_PREFIX,
@@ -85,7 +85,7 @@ impl FirstWrite {
         };
         format!(
             "{write} cannot be undone: applications that read $all will receive esdb-rollout's events, and some fail \
-             on them. Filter them out, or {alternative} (docs/how-to/prepare-applications.md)"
+             on them. Filter them out, or {alternative} (docs/how-to/first-resize.md)"
         )
     }
 

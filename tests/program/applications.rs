@@ -10,7 +10,7 @@ use crate::fixture::process::assert_outcome;
 use crate::fixture::{FILE, Fixture, PLAN, exit, wait_for, wait_until};
 use crate::support::{VERSION, config};
 
-const MANUAL: &str = include_str!("../../docs/how-to/prepare-applications.md");
+const MANUAL: &str = include_str!("../../docs/how-to/first-resize.md");
 const NOTE: &str = "applications that read $all will receive";
 const KEY: &str = "`allow_writes = true` under [clusters.prod]";
 const RESIZE: [&str; 3] = ["apply", "--target-type", "m6i.xlarge"];

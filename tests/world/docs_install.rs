@@ -16,7 +16,7 @@ use esdb_rollout::lease::{HEARTBEAT_EVERY, LEASE};
 use esdb_rollout::lifecycle::limits::{FIRST_ANSWER_TIMEOUT, START_TIMEOUT, STOP_TIMEOUT};
 use serde_json::Value;
 
-const SET_UP: &str = include_str!("../../docs/how-to/set-up.md");
+const SET_UP: &str = include_str!("../../docs/how-to/first-resize.md");
 const RUN_WORKERS: &str = include_str!("../../docs/how-to/run-workers.md");
 const WEB_PAGE: &str = include_str!("../../docs/how-to/web-page.md");
 const WORKERS: &str = include_str!("../../docs/reference/workers.md");

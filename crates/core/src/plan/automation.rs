@@ -196,7 +196,7 @@ fn advice_on_types(input: &CheckInput<'_>) -> String {
             "add `--waive infrastructureAsCode --why REASON` to `apply` or `start`, and set the types in your \
              infrastructure code before its next apply, which would otherwise stop several nodes at once. To pass \
              without a waiver, make that code ignore the instance type, and give each instance the tag \
-             esdb-rollout-accepts = \"infrastructureAsCode\" (docs/how-to/terraform.md)",
+             esdb-rollout-accepts = \"infrastructureAsCode\" (docs/how-to/first-resize.md)",
         );
     } else if without_a_stack.iter().any(|member| !is_in_group(member)) {
         advice.push(

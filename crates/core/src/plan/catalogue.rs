@@ -96,7 +96,7 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Request, Code::FIRST_WRITE, Refuse, 0, Cluster(request::first_write), [
         "probe may write to the cluster",
         "consent before the first write to a cluster, because applications that read $all receive its events for good",
-        "prepare the applications (docs/how-to/prepare-applications.md), and set `allow_writes = true` for the \
+        "prepare the applications (docs/how-to/first-resize.md), and set `allow_writes = true` for the \
          cluster in the worker's configuration; or omit --canary and --probe"]),
     check(Theme::Request, Code::COMMAND_NOT_CHECKED, Warn, W, Cluster(request::command_not_checked), [
         "command and arguments are valid",
@@ -427,7 +427,7 @@ pub const CATALOGUE: &[Check] = &[
         "no KMS key is needed to start",
         "volumes that the role that starts the instance can decrypt",
         "unless the key is AWS managed (aws/ebs), allow the worker's role to use it (see \
-         docs/how-to/aws-permissions.md); otherwise the instance will not start again"]).only(Stops),
+         docs/reference/permissions.md); otherwise the instance will not start again"]).only(Stops),
     check(Theme::Instance, Code::CREDITS_LOST, Warn, W | D, Node(instance::credits_lost), [
         "no CPU credits are lost",
         "CPU credits that persist across a stop",

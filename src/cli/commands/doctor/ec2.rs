@@ -180,7 +180,7 @@ async fn check_infrastructure_code(fleet: &dyn Fleet, instances: &[&Instance], f
             ),
             format!(
                 "make {tool} ignore the instance type, and add the tag {ACCEPTS_TAG} = \"infrastructureAsCode\" \
-                 (docs/how-to/terraform.md)"
+                 (docs/how-to/first-resize.md)"
             ),
         );
     }

@@ -198,7 +198,7 @@ voters = {voters}
 tls = {tls}
 {cluster_dns}{access}aws = {{ {aws} }}
 # Allows esdb-rollout's first write to this cluster without a question. Applications that read $all then receive its
-# events, which cannot be undone (docs/how-to/prepare-applications.md).
+# events, which cannot be undone (docs/how-to/first-resize.md).
 #allow_writes = true
 "
     );

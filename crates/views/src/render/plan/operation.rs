@@ -120,7 +120,7 @@ impl PlanView {
         let spec = self.spec.spec();
         if spec.canary.is_some() || spec.probe.is_some() {
             let writer = if spec.canary.is_some() { "canary" } else { "probe" };
-            let manual = "(docs/how-to/prepare-applications.md)";
+            let manual = "(docs/how-to/first-resize.md)";
             notes.push(Fact::new(
                 "Readers",
                 &format!("of $all receive the {writer}'s writes, even with a separate event store {manual}"),

@@ -24,8 +24,8 @@ async fn every_kms_key_of_a_nodes_volumes_is_listed() {
     assert_eq!(check.found, "volumes are encrypted: vol-2 with key/a, vol-1 and vol-4 with key/b");
 
     let remedy = check.remedy.as_deref().unwrap();
-    let page = include_str!("../../../../../docs/how-to/aws-permissions.md");
-    assert!(remedy.contains("docs/how-to/aws-permissions.md"), "{remedy}");
+    let page = include_str!("../../../../../docs/reference/permissions.md");
+    assert!(remedy.contains("docs/reference/permissions.md"), "{remedy}");
     for permission in ["CreateGrant", "Decrypt", "DescribeKey", "GenerateDataKeyWithoutPlaintext", "ReEncrypt*"] {
         assert!(page.contains(&format!("kms:{permission}")), "{permission}");
     }
