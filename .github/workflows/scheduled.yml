@@ -77,6 +77,12 @@ jobs:
           python3 -m venv target/python
           target/python/bin/pip install --quiet -r tests/python/requirements.txt
           target/python/bin/python tests/terraform/run.py
+      - name: Test the job's state machine
+        if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: |
+          python3 -m venv target/python
+          target/python/bin/pip install --quiet -r tests/terraform/requirements.txt
+          target/python/bin/python tests/terraform/job.py
 
   acceptance:
     name: The acceptance test, on the vendor's servers and the simulator
