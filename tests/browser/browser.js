@@ -60,12 +60,13 @@ export async function startResize(page, type, reason) {
  * @param {Page} page
  * @param {string} action
  * @param {string} reason
+ * @param {string} [confirmation] The dialog's button, if it has another label.
  * @returns {Promise<void>}
  */
-export async function perform(page, action, reason) {
+export async function perform(page, action, reason, confirmation = action) {
   await clickUntil(page.getByRole('button', { name: `${action}…` }), page.getByRole('dialog'));
   await page.getByRole('dialog').getByLabel('Reason').fill(reason);
-  await submit(page, action);
+  await submit(page, confirmation);
 }
 
 /**
@@ -87,7 +88,7 @@ export async function clickUntil(/** @type {Locator} */ button, /** @type {Locat
 }
 
 /** Clicks a button in the open dialog and checks that its request succeeds. */
-async function submit(/** @type {Page} */ page, /** @type {string} */ name) {
+export async function submit(/** @type {Page} */ page, /** @type {string} */ name) {
   const [response] = await Promise.all([
     page.waitForResponse((response) => response.request().method() === 'POST' && response.url().includes('/updates')),
     page.getByRole('dialog').getByRole('button', { name, exact: true }).click(),

@@ -16,7 +16,7 @@ const RESULT = '✓ m6i.large → m6i.xlarge';
  * @returns {Promise<void>}
  */
 export async function assertFinishedResize(page, cluster) {
-  await page.getByRole('heading', { level: 1, name: 'completed' }).waitFor();
+  await page.getByRole('heading', { level: 2, name: 'completed' }).waitFor();
   await page.locator('#timeline:not(:has([open])) .turns').waitFor();
   for (const size of [PHONE, DESKTOP]) {
     await page.setViewportSize(size);

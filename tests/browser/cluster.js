@@ -3,7 +3,7 @@
 import { execFile, spawn } from 'node:child_process';
 import { randomInt, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { appendFileSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -39,11 +39,29 @@ async function freePort(/** @type {string} */ host) {
   return port;
 }
 
+/** The worker's commands. `patch` fails on a node while `directory` has the file `NODE.lock`. */
+const commands = (/** @type {string} */ directory) => `
+[commands.patch]
+command = ["sh", "-c", 'if [ -e "$0/$ESDB_ROLLOUT_NODE.lock" ]; then echo dpkg is locked; exit 1; fi', '${directory}']
+restarts = "nothing"
+
+[commands.audit]
+command = ["true"]
+restarts = "nothing"
+
+[commands.upgrade]
+command = ["true"]
+restarts = "nothing"
+arguments = { version = '.+' }
+`;
+
 export class Cluster {
   /** The page's URL, once `start` has finished. */
   url = '';
   /** The token of the operator `ada`. */
   token = randomUUID();
+  /** The token of `bob`, who may not run commands. */
+  tokenWithoutRun = randomUUID();
   directory = mkdtempSync(join(tmpdir(), 'esdb-rollout-browser-'));
   /** The output of the simulator and the worker. */
   log = '';
@@ -96,7 +114,9 @@ export class Cluster {
   /** Starts the simulator with the extra arguments `simulator`, runs `init`, and starts the worker. */
   async start(/** @type {string[]} */ ...simulator) {
     const other = await this.#simulate(...simulator);
-    writeFileSync(join(this.directory, 'tokens'), `ada steer,start,approve ${this.token}\n`, { mode: 0o600 });
+    appendFileSync(join(this.directory, 'sim.toml'), commands(this.directory));
+    const tokens = `ada steer,start,approve,run ${this.token}\nbob steer,start ${this.tokenWithoutRun}\n`;
+    writeFileSync(join(this.directory, 'tokens'), tokens, { mode: 0o600 });
     const address = `${other}:${await freePort(other)}`;
     this.url = `http://${address}/`;
     this.#spawn('worker', '--name', 'ops-1', '--listen', address, '--tokens', 'tokens');
@@ -125,6 +145,24 @@ export class Cluster {
     const read = async () => (await this.#get('api/clusters')).clusters[0].update?.update;
     await this.until('the update to be admitted', read);
     return read();
+  }
+
+  /** Has the simulated leader resign, and waits until another node leads and all nodes serve. */
+  async elect() {
+    /** @returns {Promise<{ name: string, address: string } | undefined>} */
+    const leader = async () => {
+      const { nodes } = (await this.#get('api/clusters')).clusters[0];
+      if (!nodes.every((/** @type {{ serves: boolean }} */ node) => node.serves)) return undefined;
+      return nodes.find((/** @type {{ state: string }} */ node) => node.state === 'Leader');
+    };
+    let former = await leader();
+    await this.until('a leader', async () => (former ??= await leader()));
+    const { name, address } = former ?? {};
+    for (const path of ['priority/-1', 'resign']) {
+      const response = await fetch(`http://${address}/admin/node/${path}`, { method: 'POST' });
+      if (!response.ok) throw new Error(`POST ${path}: ${response.status} ${await response.text()}`);
+    }
+    await this.until('another leader', async () => ![name, undefined].includes((await leader())?.name));
   }
 
   /** @returns {Promise<Update>} */

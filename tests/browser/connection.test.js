@@ -34,6 +34,7 @@ test('the page shows whether it is live', { timeout: 600_000 }, async (t) => {
     try {
       await banner.getByText(/not responded since \d\d:\d\d:\d\d .* esdb-4 may be down/).waitFor();
       assert.match(await page.title(), /not responding/);
+      assert.match(await page.getByRole('heading', { level: 1 }).innerText(), /^sim, last seen: \d of 4 nodes/);
       assert.equal(await page.locator('#nodes li', { hasText: 'last seen: ' }).count(), 4);
       assert.doesNotMatch(await page.locator('#nodes-section').innerText(), /now:/);
       const first = await banner.innerText();

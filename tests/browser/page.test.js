@@ -10,6 +10,7 @@ import { test } from 'node:test';
 import { clickUntil, DESKTOP, launch, newPage, PHONE, perform, showAllEvents, startResize } from './browser.js';
 import { assertFinishedResize, assertRecordAndPresent } from './cards.js';
 import { Cluster } from './cluster.js';
+import { assertBooking, assertFailedPatch, assertIdleCluster } from './idle.js';
 import { assertPlan, assertRefusedPlan } from './plan.js';
 import { takeScreenshots } from './screenshots.js';
 import { editStatus, restoreStatus } from './status.js';
@@ -70,7 +71,7 @@ async function assertServerVerdict(/** @type {Page} */ page) {
     Object.assign(json.clusters[0].update, { recommended: undefined, worker: 'replaced-worker' });
   });
   await page.locator('#about', { hasText: 'replaced-worker' }).waitFor();
-  assert.equal(await page.locator('#cluster').textContent(), 'sim now: this machine cannot reach any node');
+  assert.equal(await page.locator('#cluster').textContent(), headline);
   assert.equal(await page.locator('#alerts').getAttribute('data-state'), 'failed');
   await assertShownAsText(page, 'notice-text', ['alerts']);
   assert.equal(await page.locator('#commands .first, #next:not(:empty)').count(), 0, 'the page promises to continue');
@@ -81,7 +82,7 @@ async function assertServerVerdict(/** @type {Page} */ page) {
 /** Checks that an update that waits before its leader needs no scrolling, and that each state has one colour. */
 async function assertFirstScreen(/** @type {Page} */ page) {
   await page.locator('#timeline .notes', { hasText: 'approval' }).waitFor();
-  for (const part of ['#alerts', '#title', '#progress', '#commands', '#nodes', '#timeline']) {
+  for (const part of ['#cluster', '#alerts', '#title', '#progress', '#commands', '#nodes', '#timeline']) {
     const bottom = await page.locator(part).evaluate((element) => element.getBoundingClientRect().bottom + scrollY);
     assert.ok(bottom > 0 && bottom <= 800, `${part} ends at ${bottom}`);
   }
@@ -92,7 +93,7 @@ async function assertFirstScreen(/** @type {Page} */ page) {
   assert.equal(new Set([...cards, ...(await colours('#past .badge'))]).size, 3, 'updated, pending and waiting');
 }
 
-/** Checks on a phone that a gate is one sentence with its button, above one row of other buttons. */
+/** Checks on a phone that a gate is one sentence with its button, and that the update's card is on the first screen. */
 async function assertGate(/** @type {Page} */ page) {
   await page.setViewportSize(PHONE);
   const approve = page.locator('#alerts').getByRole('button', { name: 'Approve…' });
@@ -101,12 +102,12 @@ async function assertGate(/** @type {Page} */ page) {
   assert.match(banner, /^Approval required before esdb-\d \(gate beforeLeader\)\.\s+Approve…$/);
 
   const buttons = page.locator('#commands button:visible');
-  assert.deepEqual(await buttons.allTextContents(), ['Pause…', 'Roll back…', 'More']);
+  assert.deepEqual(await buttons.allTextContents(), ['Pause…', 'Roll back…', 'Cancel…']);
   const tops = await buttons.evaluateAll((all) => all.map((button) => button.getBoundingClientRect().top));
   assert.equal(new Set(tops).size, 1, 'one row');
-  const more = page.getByRole('button', { name: 'More' });
-  await clickUntil(more, page.getByRole('button', { name: 'Cancel the update…' }));
-  await more.click();
+  assert.deepEqual(await page.locator('#cluster-commands button').allTextContents(), ['Freeze…']);
+  const bottom = await page.locator('#update').evaluate((e) => e.getBoundingClientRect().bottom + scrollY);
+  assert.ok(bottom <= PHONE.height, `the update's card ends at ${bottom}`);
 
   const dialog = page.getByRole('dialog');
   await clickUntil(approve, dialog);
@@ -245,7 +246,7 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
   await assertShownAsText(page, 'rollback-reason', ['timeline']);
   await cluster.until('the rollback to finish', async () => (await cluster.update(id)).verdict === 'cancelled');
   assert.deepEqual(await types(), [OLD_TYPE, OLD_TYPE, OLD_TYPE]);
-  await page.getByRole('heading', { level: 1, name: 'rolled back' }).waitFor();
+  await page.getByRole('heading', { level: 2, name: 'rolled back' }).waitFor();
   assert.equal(await page.locator('#nodes li', { hasText: OLD_TYPE }).count(), 3);
   assert.equal(await page.locator('#nodes li', { hasText: / · \d+\.\d+/ }).count(), 3, 'the server versions');
 
@@ -316,6 +317,13 @@ test('an operator starts, pauses, resumes and rolls back an update', { timeout: 
     await assertRecordAndPresent(page, cluster);
     await page.unrouteAll({ behavior: 'wait' });
     await page.close();
+
+    const fresh = await newPage(browser, errors, { viewport: DESKTOP, timezoneId: 'Europe/Madrid' });
+    await assertIdleCluster(fresh, cluster);
+    await assertFailedPatch(fresh, cluster);
+    await assertBooking(fresh, cluster);
+    await fresh.unrouteAll({ behavior: 'wait' });
+    await fresh.close();
   } catch (error) {
     t.diagnostic(`browser errors: ${JSON.stringify(errors)}\n${cluster.log}`);
     throw error;

@@ -210,15 +210,15 @@ function stateWord(update) {
 const withoutName = headline => headline.slice(headline.indexOf(': ') + 2);
 
 /**
- * A cluster in a few words: its most urgent alert, or else its update's state, or else its headline.
- * @param {{ notices: Notice[], headline?: string, attention?: string, isLoading: boolean, update?: { state: string } }} cluster
+ * A cluster in a few words: its most urgent alert, or else the state of its update in view, or else its headline.
+ * @param {{ notices: Notice[], headline?: string, attention?: string, isLoading: boolean, inView?: { state: string } }} cluster
  * @returns {string}
  */
-function shortStatus({ notices: [first], headline, attention, isLoading, update }) {
+function shortStatus({ notices: [first], headline, attention, isLoading, inView }) {
   if (isLoading) return 'loading…';
   if (first?.title) return first.title;
-  if (update && !attention) return `update ${stateWord(update)}`;
-  return headline ? withoutName(headline) : 'loading…';
+  if (inView && !attention) return `update ${stateWord(inView)}`;
+  return headline ? withoutName(headline).replace(/ nodes? in service, leader .*/, ' in service') : 'loading…';
 }
 
 /**
@@ -250,7 +250,8 @@ function lead(update, waiting) {
   const parts = [];
   // A freeze has its own line.
   if (waiting && waiting.code !== 'frozen') {
-    parts.push(sentence(update.waitingNumbers ? `${waiting.detail} (${update.waitingNumbers})` : waiting.detail));
+    const detail = waiting.code === 'notBefore' ? waiting.detail.replace(/at (\d{4}-\S+Z)$/, (_, at) => `on ${clock(at, true).textContent}`) : waiting.detail;
+    parts.push(sentence(update.waitingNumbers ? `${detail} (${update.waitingNumbers})` : detail));
   }
   if (update?.upcomingApproval && !isFailing(update)) parts.push(update.upcomingApproval);
   if (update?.code && !update.failure?.cause) parts.push(`Failure code: ${update.code}.`);
@@ -342,6 +343,12 @@ function warnings(update) {
   ].filter(Boolean);
 }
 
+/** Renders the warnings of an update. `source` follows the label if the update's card is not shown. */
+const renderWarnings = (texts, source = () => []) => texts.map(text => el('p', { class: 'warning' }, el('strong', {}, 'Warning'), source(), ': ', withCode(splitCode(`${text}.`))));
+
+/** A link to a cluster's view, or to one of its updates. */
+const linkTo = (text, ...path) => el('a', { href: `#${path.map(encodeURIComponent).join('/')}` }, text);
+
 /** Who asked for what, and when. */
 function about(update) {
   if (!update) return [];
@@ -354,15 +361,16 @@ function about(update) {
 function refusal([last], current) {
   if (last?.verdict !== 'rejected' || last.update === current) return [];
   const found = (last.reasons ?? []).map(reason => reason.found).join('; ');
-  return [
-    el('p', {}, 'The last request (', renderRequest(last.what), `, by ${last.by ?? 'an unknown user'}) was rejected on `,
-      clock(last.requestedAt, true), `: ${found}. `, el('a', { href: `#${encodeURIComponent(last.cluster)}/${last.update}` }, 'Details')),
-    el('p', {}, 'To submit it again:'),
-    copyable(`esdb-rollout retry ${last.update.slice(0, 8)}`),
-  ];
+  return [el('p', {}, 'The last request (', renderRequest(last.what), `, by ${last.by ?? 'an unknown user'}) was rejected on `,
+    clock(last.requestedAt, true), `: ${found}. `, linkTo('Details', last.cluster, last.update))];
 }
 
-const startUpdate = starter({ ask, post, el, keepNamesWhole, remedy, sentence, showError, took, started: () => look().catch(wrong) });
+/** Leaves any update that a link has opened, so that the page shows the one that was just requested. */
+function leaveOpened(name) {
+  if (location.hash.includes('/')) location.hash = encodeURIComponent(name);
+}
+
+const startUpdate = starter({ ask, post, clock, el, keepNamesWhole, remedy, sentence, showError, took, started: name => { leaveOpened(name); look().catch(wrong); } });
 
 // The parts of the page -------------------------------------------------------------------------------------------------------------------
 
@@ -451,7 +459,7 @@ function nodeTile({ name, isExLeader, record, poll, when }) {
       el('span', {}, el('strong', {}, name), isExLeader ? ' ex-leader' : ''),
       record?.label ? badge(record.state, record.label) : record?.duration),
     record?.change && el('p', { class: record.label ? 'change' : 'change done' }, record.change),
-    poll && el('p', { class: `poll ${poll.style ?? ''}` }, `${when}: ${poll.text}`));
+    poll && el('p', { class: `poll ${poll.style ?? ''}` }, when ? `${when}: ${poll.text}` : poll.text));
 }
 
 function showNodes(cluster, update, isPast) {
@@ -460,7 +468,7 @@ function showNodes(cluster, update, isPast) {
   const others = live.filter(node => !planned.some(known => known.name === node.name));
   const rows = [...planned, ...others.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))];
   $('nodes-section').hidden = rows.length === 0;
-  const when = connection.isLost ? 'last seen' : 'now';
+  const when = connection.isLost ? 'last seen' : update && 'now';
   const resigned = exLeaders(facts.update === update?.update ? facts.all : []);
   const tile = node => {
     const polled = live.find(n => n.name === node.name);
@@ -469,8 +477,6 @@ function showNodes(cluster, update, isPast) {
     return { name: node.name, isExLeader: resigned.has(node.name), record, poll, when };
   };
   show('nodes', rows.map(tile), tiles => tiles.map(nodeTile));
-  const showsHeadline = update && !isPast && cluster.headline;
-  show('cluster', showsHeadline ? `${cluster.name} ${when}: ${withoutName(cluster.headline)}` : 'Nodes', text => [text]);
   const next = (cluster.attention !== 'alert' && update && !isPast && goesForward(update) ? update.next : []).map(name => planned.find(node => node.name === name) ?? { name });
   const role = node => live.find(n => n.name === node.name)?.state ?? node.plannedRole;
   show('next', next.map(node => [node.name, role(node)]), names => {
@@ -494,7 +500,7 @@ async function showTimeline(update) {
   drawn = last;
 }
 
-const words = { approve: 'Approve', retry: 'Retry', resume: 'Resume', pause: 'Pause', rollback: 'Roll back', cancel: 'Cancel the update' };
+const words = { approve: 'Approve', retry: 'Retry', resume: 'Resume', pause: 'Pause', rollback: 'Roll back', cancel: 'Cancel' };
 
 /** Whoever holds an update up, or lets it go on, may do so without a reason. */
 const needsNoReason = ['pause', 'resume', 'thaw'];
@@ -558,56 +564,30 @@ const actionOf = (command, update, cluster) => [command, labelOf(command, update
 function actionButton([command, word, does, steps = []], cluster, update, permissions) {
   const button = el('button', { type: 'button', class: command === update?.recommended && 'first' }, `${word}…`);
   button.addEventListener('click', () => {
-    if (command === 'start') return startUpdate(cluster.name, permissions);
+    if (command === 'start') return startUpdate(cluster.name, permissions, cluster.runnable);
     const isOfCluster = ['freeze', 'thaw'].includes(command);
     const path = isOfCluster ? `api/clusters/${encodeURIComponent(cluster.name)}/${command}` : `api/updates/${update.update}/${command}`;
     const answers = ['approve', 'retry'].includes(command) && { answers: update.awaits };
-    askWhy({ title: `${word}?`, text: does, steps, word, isOptional: needsNoReason.includes(command), isUntil: command === 'freeze' },
-      said => ask(path, post({ ...said, ...answers })));
+    // In a dialog, “Cancel” alone would read as “Close”.
+    const confirm = command === 'cancel' ? 'Cancel the update' : word;
+    askWhy({ title: `${confirm}?`, text: does, steps, word: confirm, isOptional: needsNoReason.includes(command), isUntil: command === 'freeze' },
+      said => ask(path, post({ ...said, ...answers })).then(() => !isOfCluster && ended.includes(update.verdict) && leaveOpened(cluster.name)));
   });
-  return button;
-}
-
-/** The commands that go under “More” if there are more buttons than fit one row of a phone. */
-const rareCommands = ['cancel', 'freeze'];
-const BUTTONS_IN_A_ROW = 3;
-let showsRareCommands = false;
-
-/**
- * The button that shows and hides the list items of the rare commands.
- * @param {HTMLElement[]} items
- * @returns {HTMLElement}
- */
-function moreButton(items) {
-  const button = el('button', { type: 'button' }, 'More');
-  const apply = () => {
-    button.setAttribute('aria-expanded', String(showsRareCommands));
-    for (const item of items) item.hidden = !showsRareCommands;
-  };
-  button.addEventListener('click', () => {
-    showsRareCommands = !showsRareCommands;
-    apply();
-  });
-  apply();
   return button;
 }
 
 /** The buttons for the update and its cluster. Each opens a dialog that says what it would do now. */
 function showCommands(cluster, update, offered, seen) {
   const isUnderWay = cluster.update && !ended.includes(cluster.update.verdict);
-  const actions = [
-    ...offered.map(command => actionOf(command, update, cluster)),
+  const ofUpdate = offered.map(command => actionOf(command, update, cluster));
+  const ofCluster = [
     seen.mayPlan && !cluster.isLoading && !isUnderWay && ['start', 'New update'],
     seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Set a change freeze on ${cluster.name}. No node update will start until the time that you choose.`],
     seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `End the change freeze of ${cluster.name} now, so that updates can continue.`],
   ].filter(Boolean);
-  show('commands', [cluster.name, update?.update, update?.awaits, update?.recommended, actions, seen.may], () => {
-    const item = action => el('li', {}, actionButton(action, cluster, update, seen.may));
-    const rare = actions.filter(([command]) => rareCommands.includes(command));
-    if (actions.length <= BUTTONS_IN_A_ROW || rare.length < 2) return actions.map(item);
-    const folded = rare.map(item);
-    return [...actions.filter(action => !rare.includes(action)).map(item), el('li', {}, moreButton(folded)), ...folded];
-  });
+  const item = action => el('li', {}, actionButton(action, cluster, update, seen.may));
+  show('commands', [update?.update, update?.awaits, update?.recommended, ofUpdate], () => ofUpdate.map(item));
+  show('cluster-commands', [cluster.name, cluster.runnable, ofCluster, seen.may], () => ofCluster.map(item));
 }
 
 /** Says what is about to be done, asks why, and does it. */
@@ -737,9 +717,13 @@ const since = at => `${clock(new Date(at).toISOString()).textContent} (${took((n
 /** What was shown last, and whether the worker has stopped responding. */
 const connection = { cluster: undefined, update: undefined, isPast: false, isLost: false };
 
-/** Renders the nodes again, after the events have been read or the connection has been lost. */
+/** Renders the headline and the nodes, also after the events have been read or the connection has been lost. */
 function refreshNodes() {
-  if (connection.cluster) showNodes(connection.cluster, connection.update, connection.isPast);
+  const { cluster, update, isPast, isLost } = connection;
+  if (!cluster) return;
+  const headline = !cluster.isLoading && cluster.headline && `${cluster.name}${isLost ? ', last seen' : ''}: ${withoutName(cluster.headline)}`;
+  show('cluster', headline || 'Loading cluster status…', text => [text]);
+  showNodes(cluster, update, isPast);
 }
 
 function showLostConnection() {
@@ -766,6 +750,10 @@ async function refreshList(cluster, update) {
   showPast(cluster, past.updates, update?.update);
 }
 
+/** The updates that the page has shown while their cluster was not idle. They stay in view after their end. */
+const watched = new Set();
+const updateInView = ({ idle, update }) => update && (!idle || watched.has(update.update)) ? update : undefined;
+
 async function look() {
   const seen = await read('api/clusters');
   heard = Date.now();
@@ -775,27 +763,33 @@ async function look() {
   for (const node of seen.clusters.flatMap(cluster => cluster.nodes)) nodeNames.add(node.name);
   // Until the worker's first read of the event store finishes, a missing update does not mean that there is none.
   const isLoading = !seen.readAt && !seen.clusters.some(cluster => cluster.trouble || cluster.update);
-  for (const cluster of seen.clusters) cluster.isLoading = isLoading;
+  for (const cluster of seen.clusters) Object.assign(cluster, { isLoading, inView: updateInView(cluster) });
   const { cluster, update: wanted } = chosen(seen.clusters);
   const foremost = cluster.update?.update;
   if (past.cluster !== cluster.name) past = { ...past, cluster: cluster.name, updates: [], isComplete: false, isLoading: true };
-  if (wanted && wanted !== foremost && past.old?.update !== wanted) past.old = await read(`api/updates/${encodeURIComponent(wanted)}`);
   const isPast = Boolean(wanted) && wanted !== foremost;
-  const update = isPast ? past.old : cluster.update;
+  // The advice for a past update changes once a later one has done its work.
+  const oldKey = `${wanted} ${foremost} ${cluster.update?.verdict}`;
+  if (isPast && past.oldKey !== oldKey) {
+    const old = await read(`api/updates/${encodeURIComponent(wanted)}`);
+    past = { ...past, old, oldKey };
+  }
+  const update = isPast ? past.old : wanted ? cluster.update : cluster.inView;
+  if (update && update === cluster.inView) watched.add(update.update);
   Object.assign(connection, { cluster, update, isPast });
   render(seen, cluster, update, isPast);
   await Promise.all([showTimeline(update), refreshList(cluster, update), refreshFacts(update).then(refreshNodes)]);
 }
 
-/** The update's state, request and progress. A cluster without an update shows its headline instead. */
-function showHeading(cluster, update) {
-  const [title, progress] = update ? splitSummary(update) : [!cluster.isLoading && cluster.headline || 'Loading cluster status…', ''];
-  const word = update && stateWord(update);
-  const colour = word === 'failing' ? 'failed' : update?.state ?? '';
+/** The update's state, request and progress. */
+function showHeading(update) {
+  const [title, progress] = splitSummary(update);
+  const word = stateWord(update);
+  const colour = word === 'failing' ? 'failed' : update.state;
   $('update').dataset.state = colour;
-  show('title', [title, word], () => [...update ? [badge(colour, word), ' '] : [], ...renderRequest(title)]);
+  show('title', [title, word], () => [badge(colour, word), ' ', ...renderRequest(title)]);
   show('summary', progress, text => [text].filter(Boolean));
-  show('progress', update?.nodes.map(({ name }) => update.nodeStatus[name].state) ?? [], states => states.map(state => el('i', { 'data-state': state })));
+  show('progress', update.nodes.map(({ name }) => update.nodeStatus[name].state), states => states.map(state => el('i', { 'data-state': state })));
 }
 
 /**
@@ -821,7 +815,7 @@ function showAdvice(cluster, update, status, offered, you) {
   const waiting = notices.some(notice => notice.severity === 'alert' && isWait(notice)) ? undefined : update?.waiting;
   const buttons = Object.fromEntries(offered.map(command => [command, labelOf(command, update, cluster)]));
   const gate = requestedGate(cluster, update, status);
-  const stepsIn = notices.some(notice => notice.severity === 'alert') ? 'alerts' : 'notices';
+  const stepsIn = !update || notices.some(notice => notice.severity === 'alert') ? 'alerts' : 'notices';
   for (const [id, isInfo] of [['alerts', false], ['notices', true]]) {
     const items = notices.filter(notice => (notice.severity === 'info') === isInfo && notice !== gate).map(notice => ({ ...worded(notice), fix: !isOfFailure(notice) && remedyOf(notice, offered, you) }));
     const approval = !isInfo && gate && { text: sentence(gate.message), action: offered.includes('approve') && actionOf('approve', update, cluster) };
@@ -859,20 +853,26 @@ function render(seen, cluster, update, isPast) {
   show('clusters', [others, cluster.name], () => others.map(({ name, short, alarm }) =>
     el('a', { href: `#${encodeURIComponent(name)}`, 'aria-current': name === cluster.name && 'true', class: alarm && 'alarm' }, name, el('span', {}, short))));
   $('alerts').dataset.state = alertState;
-  showHeading(cluster, update);
+  $('update').hidden = !update;
+  if (update) showHeading(update);
   show('failure', update?.failure ?? { cause: update?.taskFailure?.message, output: update?.taskFailure?.output }, renderFailure);
-  show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(splitCode(`${text}.`)))));
+  show('done-by', update?.doneBy ?? '', id => id ? ['The later update ', linkTo(id.slice(0, 8), update.cluster, id), ' has done the work that this one left.'] : []);
+  show('warnings', warnings(update), renderWarnings);
+  $('idle').hidden = Boolean(update) || cluster.isLoading;
+  $('no-update').hidden = Boolean(cluster.trouble);
+  show('last-warnings', [update ? [] : warnings(cluster.update), cluster.update?.update], ([texts, id]) => renderWarnings(texts, () => [' from the ', linkTo('last update', cluster.name, id)]));
   showAdvice(cluster, update, isPast ? update : isLive ? cluster : { notices: [] }, offered, seen.you);
   show('about', [update?.update, update?.verdict, update?.worker], () => about(update));
-  show('not-current', isPast && cluster.name, name => name ? [el('strong', {}, 'This is not the cluster’s current update. '), el('a', { href: `#${encodeURIComponent(name)}` }, `Show ${name} now`)] : []);
+  const isOpened = update !== cluster.inView;
+  show('not-current', [isOpened, isPast, cluster.name], () => isOpened ? [el('strong', {}, isPast ? 'This is not the cluster’s current update. ' : 'This update has ended. '), linkTo(`Show ${cluster.name} now`, cluster.name)] : []);
   const isInBanner = command => command === 'approve' && isLive && requestedGate(cluster, update, cluster);
   showCommands(cluster, update, offered.filter(command => !isInBanner(command)), seen);
   show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'An unknown user'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No node update starts before then.'] : []);
   show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => [el('p', {}, `${sentence(what)} To do so at a time of your choice:`), copyable(command)]));
   show('refused', [past.updates[0], update?.update], ([last, current]) => refusal([last], current));
-  showNodes(cluster, update, isPast);
+  refreshNodes();
   showPast(cluster, past.updates, update?.update);
-  document.title = `${mark}${cluster.name}: ${isPast ? `${update.what}, ${update.state}` : shortStatus(cluster)}`;
+  document.title = `${mark}${cluster.name}: ${isOpened ? `${update.what}, ${update.state}` : shortStatus(cluster)}`;
 }
 
 $('sign-in-form').addEventListener('submit', event => {

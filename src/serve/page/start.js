@@ -7,6 +7,22 @@ const known = (value, tell) => value === null || value === undefined ? 'unknown'
 const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'replica' };
 
 const isResize = () => $('start-what').value === 'Ec2InstanceTypeUpdate';
+const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
+
+/** What precedes a command's name in the value of its option. */
+const COMMAND = 'Command:';
+
+/**
+ * The request's fields that name the chosen operation.
+ * @returns {{ strategy: string, run?: { command: string } }}
+ */
+function operationFields() {
+  const { value } = $('start-what');
+  return value.startsWith(COMMAND) ? { strategy: 'Command', run: { command: value.slice(COMMAND.length) } } : { strategy: value };
+}
+
+/** The current minute, as a `datetime-local` field writes it. */
+const localMinute = () => new Date(Date.now() - 60000 * new Date().getTimezoneOffset()).toISOString().slice(0, 16);
 
 /**
  * The request's fields that only a resize has.
@@ -25,12 +41,12 @@ function resizeFields() {
 function request(cluster) {
   const [hour, minute] = $('start-time').value.split(':').map(Number);
   const nodes = $('start-nodes').value.split(',').map(name => name.trim()).filter(Boolean);
-  const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
   return {
     cluster,
-    strategy: $('start-what').value,
+    ...operationFields(),
     ...(isResize() && resizeFields()),
     ...(nodes.length > 0 && { nodes }),
+    ...($('start-at').value && { notBefore: new Date($('start-at').value).toISOString() }),
     ...($('start-when').value && { window: { cron: `${minute} ${hour} * * ${$('start-when').value}`, minutes: 60 * $('start-hours').value, timeZone } }),
     ...($('start-gate').checked && { gates: ['beforeLeader'] }),
   };
@@ -74,11 +90,11 @@ function has({ type, vcpus, memoryBytes, burstable }) {
   return `${type}: ${known(vcpus, n => `${n} vCPUs`)}, ${known(memoryBytes, gigabytes)}${burstable ? ', burstable' : ''}`;
 }
 
-/** `ask`, `el`, `keepNamesWhole`, `remedy`, `sentence`, `showError` and `took` are the page's; `started` is told when an update has been started. */
-export function starter({ ask, post, el, keepNamesWhole, remedy, sentence, showError, took, started }) {
+/** `ask`, `clock`, `el`, `keepNamesWhole`, `remedy`, `sentence`, `showError` and `took` are the page's; `started` is told when an update has been started. */
+export function starter({ ask, post, clock, el, keepNamesWhole, remedy, sentence, showError, took, started }) {
   let cluster;
   let mayApprove = false;
-  /** The request whose plan is shown, with that plan's digest. */
+  /** The request whose plan is shown, with that plan's digest unless it has a start time. */
   let previewed;
 
   /** What speaks against it, or should be known, each with what to do. */
@@ -106,9 +122,22 @@ export function starter({ ask, post, el, keepNamesWhole, remedy, sentence, showE
     return el('tr', {}, cells.map(([title, cell]) => el('td', { 'data-title': title }, cell)));
   }
 
+  /** When the update starts, and when it may stop nodes. */
+  function schedule(plan, { notBefore, window }) {
+    const begins = plan.begins && el('p', {}, sentence(plan.begins));
+    if (!notBefore) return [plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : begins];
+    return [
+      el('p', {}, 'The update starts on ', el('strong', {}, clock(notBefore, true)), ` (${timeZone}). It is planned again then, so the order of the nodes may change.`),
+      window && el('p', {}, 'Nodes are stopped only during the maintenance window.'),
+      window && begins,
+      el('p', {}, `This booking blocks other updates of ${cluster} until it has ended or is cancelled.`),
+    ];
+  }
+
   function show(plan, wanted) {
+    const verb = wanted.notBefore ? 'schedule' : 'start';
     const isFrozen = plan.reasons.length === 1 && plan.reasons[0].code === 'frozen';
-    const title = isFrozen ? 'The update cannot start because the cluster is frozen.' : plan.verdict === 'refused' ? 'The update would be rejected.' : plan.verdict === 'ready' ? 'Ready to start.' : 'Ready to start. Review the warnings first.';
+    const title = isFrozen ? 'The update cannot start because the cluster is frozen.' : plan.verdict === 'refused' ? 'The update would be rejected.' : plan.verdict === 'ready' ? `Ready to ${verb}.` : `Ready to ${verb}. Review the warnings first.`;
     const hasWork = plan.steps.some(one => !one.already);
     const canStart = plan.verdict !== 'refused' && hasWork;
     const heading = el('h3', { tabindex: -1 }, title);
@@ -126,7 +155,7 @@ export function starter({ ask, post, el, keepNamesWhole, remedy, sentence, showE
         wanted.gates && plan.elections > 0 && el('p', {}, `The update waits for ${mayApprove ? 'an' : 'someone else’s'} approval before the leader.`),
         plan.elections > 0 && el('p', {}, `${elections} writes for a few seconds.`),
         ...plan.notes.map(note => el('p', {}, note)),
-        plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
+        ...schedule(plan, wanted),
         plan.queued && el('p', {}, sentence(plan.queued.message)),
         usage,
         !hasWork && el('p', {}, 'No changes are needed.'),
@@ -134,8 +163,11 @@ export function starter({ ask, post, el, keepNamesWhole, remedy, sentence, showE
     ].filter(Boolean));
     keepNamesWhole($('plan'));
 
-    previewed = { ...wanted, planDigest: plan.digest };
-    $('start-title').textContent = `${nouns[wanted.strategy]} of ${cluster}${wanted.targetInstanceType ? ` to ${wanted.targetInstanceType}` : ''}`;
+    // Any election changes the digest, so a booking that had one would be rejected when it is due.
+    previewed = wanted.notBefore ? wanted : { ...wanted, planDigest: plan.digest };
+    const operation = wanted.run ? `Command ${wanted.run.command} on` : `${nouns[wanted.strategy]} of`;
+    $('start-title').textContent = `${operation} ${cluster}${wanted.targetInstanceType ? ` to ${wanted.targetInstanceType}` : ''}`;
+    $('plan-start').textContent = wanted.notBefore ? 'Schedule this update' : 'Start this plan';
     $('plan-wrong').textContent = '';
     $('plan-reason').hidden = !canStart;
     $('plan-start').hidden = !canStart;
@@ -153,7 +185,10 @@ export function starter({ ask, post, el, keepNamesWhole, remedy, sentence, showE
     $('start-form').hidden = false;
   }
 
+  // Nobody may be there to approve during a window or at a start time, so that gate is then off until the user has made a choice.
+  let hasChosenGate = false;
   const refreshForm = () => {
+    if (!hasChosenGate) $('start-gate').checked = !$('start-when').value && !$('start-at').value;
     $('start-wrong').textContent = '';
     for (const fields of document.querySelectorAll('.resize-only')) {
       fields.hidden = !isResize();
@@ -162,10 +197,10 @@ export function starter({ ask, post, el, keepNamesWhole, remedy, sentence, showE
     $('gate-hint').textContent = $('start-gate').checked && !mayApprove ? 'Your token cannot approve this update, so someone else must approve.' : '';
     $('start-window').hidden = !$('start-when').value;
   };
-  // Nobody may be there to approve during a window, so that gate is then off until the user has made a choice.
-  let hasChosenGate = false;
+  $('start-zone').textContent = timeZone;
   $('start-gate').addEventListener('input', () => { hasChosenGate = true; });
-  $('start-when').addEventListener('input', () => { if (!hasChosenGate) $('start-gate').checked = !$('start-when').value; });
+  // A mistyped time in the past would start the update at once.
+  $('start-look').addEventListener('click', () => { $('start-at').min = localMinute(); });
   $('start-form').addEventListener('input', refreshForm);
   // A browser cannot show the error of a folded field.
   $('start-more').addEventListener('invalid', () => { $('start-more').open = true; }, { capture: true });
@@ -198,16 +233,21 @@ export function starter({ ask, post, el, keepNamesWhole, remedy, sentence, showE
     try {
       await ask('api/updates', post({ ...previewed, why: $('start-why').value }));
       $('start-why').value = '';
+      $('start-at').value = '';
       $('start').close();
-      started();
+      started(cluster);
     } catch (error) {
       showError('plan-wrong', error);
     }
     $('plan-back').disabled = false;
     $('plan-start').disabled = false;
   });
-  return (/** @type {string} */ name, /** @type {string[]} */ permissions) => {
+  return (/** @type {string} */ name, /** @type {string[]} */ permissions, /** @type {string[]} */ commands = []) => {
     cluster = name;
+    const chosen = $('start-what').value;
+    $('start-commands').replaceChildren(...commands.map(command => el('option', { value: COMMAND + command, selected: COMMAND + command === chosen }, `Command: ${command}`)));
+    $('start-commands').hidden = commands.length === 0;
+    $('start-at').min = localMinute();
     // `approve-others` does not cover the user's own update.
     mayApprove = permissions.includes('approve');
     refreshForm();
