@@ -15,6 +15,7 @@ use crate::views::screen::Screen;
 
 /// The resources of an instance type.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Resources {
     #[serde(rename = "type")]
@@ -27,6 +28,7 @@ pub(crate) struct Resources {
 
 /// The resource usage of a node that will be resized, with its current (`now`) and target (`then`) type.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Size {
     node: NodeName,

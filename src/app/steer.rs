@@ -11,6 +11,7 @@ use crate::update::follow_up::{Instruction, Verb};
 
 /// An operator's command to an existing update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum SteeringCommand {
     Pause,

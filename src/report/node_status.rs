@@ -15,7 +15,9 @@ use crate::views::unfinished::Unfinished;
 use crate::views::update_state::UpdateState;
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(crate) struct NodeStatus {
+    /// The node's phase or result, in words that may change.
     pub label: String,
     /// The node has the colour of an update in this state.
     pub state: UpdateState,

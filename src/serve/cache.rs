@@ -47,12 +47,13 @@ const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const BATCH_SIZE: usize = 200;
 
 /// The verdict of a released update whose stream was deleted, or cannot be read.
-const UNREADABLE: &str = "unreadable";
+pub(super) const UNREADABLE: &str = "unreadable";
 
 const DELETED: &str = "its stream was deleted";
 
 /// One entry in the list of updates.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Summary {
     pub update: UpdateId,
@@ -64,6 +65,7 @@ pub(super) struct Summary {
     pub standing: &'static str,
     /// The request in words, such as `resize to m6i.xlarge`, and any fallback types that were used.
     pub what: String,
+    #[cfg_attr(test, schemars(with = "Option<crate::event::spec_fields::Strategy>"))]
     pub strategy: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,

@@ -4,8 +4,7 @@ use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use jiff::Timestamp;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::ServerState;
 use super::permissions::{Caller, Permission};
@@ -18,6 +17,7 @@ use crate::worker::{Freeze, Thaw};
 
 /// The body of a freeze or thaw request.
 #[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct FreezeBody {
     /// The end of the freeze. A thaw request omits it.
@@ -27,6 +27,16 @@ pub(super) struct FreezeBody {
     why: String,
 }
 
+/// The cluster's freeze after the request.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Frozen {
+    frozen: Option<Freeze>,
+    /// The longer freeze that this one replaced, if there was one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shortened: Option<Freeze>,
+}
+
 /// Sets a change freeze if `freezes` is true, and lifts it otherwise.
 pub(super) async fn set_or_lift(
     server: &ServerState,
@@ -34,7 +44,7 @@ pub(super) async fn set_or_lift(
     cluster: String,
     freezes: bool,
     body: Result<Json<FreezeBody>, JsonRejection>,
-) -> Result<Json<Value>, ApiProblem> {
+) -> Result<Json<Frozen>, ApiProblem> {
     let by = Some(caller.require(Permission::Steer)?.to_owned());
     let cluster = ClusterName(cluster);
     if !server.config.clusters.contains_key(&cluster) {
@@ -54,7 +64,7 @@ pub(super) async fn set_or_lift(
     let clock = &*server.clock;
     if !freezes {
         lift_freeze(log, clock, &cluster, &Thaw::new(by, why)).await?;
-        return Ok(Json(json!({ "frozen": null })));
+        return Ok(Json(Frozen { frozen: None, shortened: None }));
     }
 
     let Some(until) = body.until else {
@@ -68,10 +78,5 @@ pub(super) async fn set_or_lift(
     let warn =
         |error: &ReadError| tracing::warn!(%error, %cluster, "cannot read the change freeze that is being replaced");
     let shortened = replace_freeze(log, clock, &cluster, &freeze, warn).await?;
-
-    let mut response = json!({ "frozen": freeze });
-    if let Some(shortened) = shortened {
-        response["shortened"] = json!(shortened);
-    }
-    Ok(Json(response))
+    Ok(Json(Frozen { frozen: Some(freeze), shortened }))
 }

@@ -219,3 +219,6 @@ impl ServerState {
         Ok(LoadedUpdate::of(tracked))
     }
 }
+
+#[cfg(test)]
+mod openapi_tests;

@@ -12,6 +12,7 @@ use crate::lifecycle::state::State;
 
 /// A permission that a token can grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Permission {
     /// Read everything. Every caller has this permission.

@@ -16,7 +16,7 @@ use crate::app::sizes::Size;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
 use crate::event::window::{date, next_opening};
-use crate::event::{Reason, Spec, UpdateRequested, Window};
+use crate::event::{Reason, Spec, UpdateRequested};
 use crate::plan::failed_check;
 use crate::views::notice::Notice;
 use crate::views::plan::{PlanView, not_yet, with_nearest_size};
@@ -27,10 +27,12 @@ const OPENINGS: usize = 3;
 
 /// The output of `plan --output json`, plus the schedule.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Plan {
     #[serde(flatten)]
     view: PlanView,
+    /// The resource usage of each node that will be resized.
     sizes: Vec<Size>,
     /// The earliest time at which the first node can be updated, unless that is now.
     begins: Option<String>,
@@ -51,9 +53,10 @@ fn size_hint(reasons: &[Reason], request: &UpdateRequested) -> Option<String> {
     })
 }
 
-fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
+fn openings(request: &UpdateRequested, now: jiff::Timestamp) -> Vec<String> {
+    let Some(window) = &request.window else { return Vec::new() };
     let mut openings = Vec::new();
-    let mut from = now;
+    let mut from = request.not_before.map_or(now, |start| start.max(now));
     while openings.len() < OPENINGS
         && let Some(opening) = next_opening(window, from)
     {
@@ -104,7 +107,7 @@ pub(super) async fn preview(
         sizes,
         queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,
         begins: not_yet(request, now),
-        opens: request.window.as_ref().map(|window| openings(window, now)).unwrap_or_default(),
+        opens: openings(request, now),
         hint: size_hint(&view.reasons, request),
         view,
     }))

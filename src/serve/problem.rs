@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use serde::Serialize;
 
 use super::links::link;
 use crate::app::failure::Failure;
@@ -18,9 +18,11 @@ use crate::ports::ReadError;
 /// Size limit of a request body, in KiB.
 pub(super) const MAX_BODY_KIB: usize = 16;
 
-/// An error response.
-#[derive(Debug, PartialEq, Eq)]
+/// An error and its remedy.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct ApiProblem {
+    #[serde(skip)]
     pub status: StatusCode,
     /// The description of the error.
     pub error: String,
@@ -68,7 +70,7 @@ impl ApiProblem {
 
 impl IntoResponse for ApiProblem {
     fn into_response(self) -> Response {
-        (self.status, Json(json!({ "error": self.error, "remedy": self.remedy }))).into_response()
+        (self.status, Json(self)).into_response()
     }
 }
 

@@ -9,6 +9,7 @@ use crate::plan::rank;
 use crate::views::status::Status;
 
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct RollbackStep {
     pub node: NodeName,

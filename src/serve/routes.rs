@@ -1,5 +1,6 @@
 //! Maps each path to its handler, and implements the read-only endpoints.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +16,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures::future::join_all;
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::access::{authenticate, require_local};
 use super::cache::{ClusterUpdates, Summary, UpdateCache};
@@ -31,7 +32,7 @@ use super::{ServerState, events, freeze, links, metrics, nodes, page, plan, star
 use crate::app::done_by::done_by;
 use crate::app::names::{fresh_id, update_id};
 use crate::domain::availability::ClusterPoll;
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
 
 /// Default number of updates in a list.
 const DEFAULT_LIMIT: usize = 100;
@@ -141,7 +142,29 @@ async fn poll_all_nodes(server: &ServerState, max_wait: Duration) -> Vec<(&Clust
     join_all(polls).await
 }
 
-async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Extension<Caller>) -> Json<Value> {
+/// The clusters in this worker's configuration.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Clusters {
+    /// The current time on the worker.
+    at: Timestamp,
+    /// When the update streams were last read. Null if they have not been read yet.
+    read_at: Option<Timestamp>,
+    worker: WorkerName,
+    version: &'static str,
+    /// The name of the caller's token.
+    you: Option<String>,
+    /// The permissions of the caller's token.
+    may: BTreeSet<Permission>,
+    /// Whether the caller has the `steer` permission.
+    may_steer: bool,
+    /// Whether the caller can plan and start updates on this server.
+    may_plan: bool,
+    clusters: Vec<ClusterView>,
+}
+
+async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Extension<Caller>) -> Json<Clusters> {
     let types =
         server.instance_types.iter().map(|(name, types)| async move { (name, types.get_fresh(TYPES_TIMEOUT).await) });
     let ((cache, read), polls, types) =
@@ -154,17 +177,17 @@ async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Ext
         ClusterView::of(name, updates, nodes.as_deref(), types, &caller, &server.config, &*server.clock)
     });
 
-    Json(json!({
-        "at": server.clock.wall(),
-        "readAt": read,
-        "worker": server.me,
-        "version": env!("CARGO_PKG_VERSION"),
-        "you": caller.name,
-        "may": caller.permissions,
-        "maySteer": caller.permissions.contains(&Permission::Steer),
-        "mayPlan": caller.permissions.contains(&Permission::Start) && !server.handles.is_empty(),
-        "clusters": views.collect::<Vec<_>>(),
-    }))
+    Json(Clusters {
+        at: server.clock.wall(),
+        read_at: read,
+        worker: server.me.clone(),
+        version: env!("CARGO_PKG_VERSION"),
+        clusters: views.collect(),
+        may_steer: caller.permissions.contains(&Permission::Steer),
+        may_plan: caller.permissions.contains(&Permission::Start) && !server.handles.is_empty(),
+        you: caller.name,
+        may: caller.permissions,
+    })
 }
 
 #[derive(Deserialize)]
@@ -174,10 +197,22 @@ struct ListQuery {
     limit: Option<usize>,
 }
 
+/// A list of updates, newest first.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Updates {
+    /// Whether every update has been read. The first request after the worker starts can return a partial list.
+    complete: bool,
+    /// Whether the worker is still reading updates, so that a later request returns more. If both `loading` and
+    /// `complete` are false, a read failed.
+    loading: bool,
+    updates: Vec<Summary>,
+}
+
 async fn updates(
     State(server): State<Arc<ServerState>>,
     query: Result<Query<ListQuery>, QueryRejection>,
-) -> Result<Json<Value>, ApiProblem> {
+) -> Result<Json<Updates>, ApiProblem> {
     let Query(ListQuery { cluster, limit }) = query.map_err(|error| {
         ApiProblem::bad_request(error.body_text(), "use `cluster` with a name, and `limit` with a number")
     })?;
@@ -215,7 +250,7 @@ async fn updates(
 
     summaries.sort_by_key(|summary| std::cmp::Reverse(summary.requested_at));
     summaries.truncate(limit.unwrap_or(DEFAULT_LIMIT));
-    Ok(Json(json!({ "complete": complete, "loading": loading, "updates": summaries })))
+    Ok(Json(Updates { complete, loading, updates: summaries }))
 }
 
 async fn update(
@@ -264,7 +299,7 @@ async fn freeze(
     Extension(caller): Extension<Caller>,
     name: Name,
     body: Result<Json<freeze::FreezeBody>, JsonRejection>,
-) -> Result<Json<Value>, ApiProblem> {
+) -> Result<Json<freeze::Frozen>, ApiProblem> {
     freeze::set_or_lift(&server, &caller, cluster_name(name)?, true, body).await
 }
 
@@ -273,7 +308,7 @@ async fn thaw(
     Extension(caller): Extension<Caller>,
     name: Name,
     body: Result<Json<freeze::FreezeBody>, JsonRejection>,
-) -> Result<Json<Value>, ApiProblem> {
+) -> Result<Json<freeze::Frozen>, ApiProblem> {
     freeze::set_or_lift(&server, &caller, cluster_name(name)?, false, body).await
 }
 

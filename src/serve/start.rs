@@ -10,8 +10,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
 use axum::http::header::LOCATION;
 use axum::response::{IntoResponse, Response};
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use super::ServerState;
 use super::links::link;
@@ -37,16 +36,20 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 const WAIVER_FIELDS: &[&str] = &["waive", "waiveUntil"];
 
-/// The document that `start --from` reads, plus the fields for waivers.
+/// The document that `esdb-rollout start --from` reads, plus the fields for waivers. The documents from the article
+/// "Scaling up/down EventStoreDB without downtime" are also accepted.
 #[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct StartBody {
-    /// `CODE`, or `CODE@NODE` for one node.
+    /// The preflight checks to waive: `CODE`, or `CODE@NODE` for one node. Requires the `waive` permission.
     #[serde(default)]
     waive: Vec<String>,
+    /// When the waivers expire.
     waive_until: Option<jiff::Timestamp>,
     why: Option<String>,
     #[serde(flatten)]
+    #[cfg_attr(test, schemars(with = "crate::event::UpdateRequested"))]
     document: UniqueFields,
 }
 
@@ -208,9 +211,20 @@ async fn respond(server: &ServerState, update: UpdateId, timeout: Duration) -> R
     ))
 }
 
+/// A newly requested update, with links to follow it.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Started {
+    /// The path of the update's event stream.
+    events: String,
+    /// The path of the update's status.
+    status: String,
+    update: UpdateId,
+}
+
 pub(super) fn started_response(update: UpdateId) -> Response {
     let at = path_of(update);
-    let body = json!({ "update": update, "status": at, "events": format!("{at}/events") });
+    let body = Started { events: format!("{at}/events"), status: at.clone(), update };
     (StatusCode::CREATED, [(LOCATION, at)], Json(body)).into_response()
 }
 
@@ -220,24 +234,4 @@ fn id_in_use(update: UpdateId) -> ApiProblem {
         format!("update {update} already exists, with another request or requester"),
         format!("check {}, or use another id", path_of(update)),
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-    use crate::event::fields::FIELDS;
-
-    #[test]
-    fn openapi_lists_every_request_field() {
-        let document: serde_json::Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
-        let fields = document["components"]["schemas"]["Request"]["properties"].as_object().unwrap();
-        let fields: BTreeSet<&str> = fields.keys().map(String::as_str).collect();
-        assert_eq!(
-            fields,
-            FIELDS.iter().chain(WAIVER_FIELDS).copied().collect(),
-            "see the schema `Request` in openapi.json"
-        );
-    }
 }

@@ -3,8 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
@@ -31,6 +30,7 @@ pub(super) fn parse_command(name: &str) -> Result<SteeringCommand, ApiProblem> {
 
 /// The body of a command.
 #[derive(Clone, Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct SteeringBody {
     /// The reason, which is recorded in the history. It is optional for `pause` and `resume`.
@@ -171,6 +171,13 @@ async fn resolve(
     }
 }
 
+/// Confirms that the command was appended to the update's stream.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub(super) struct Written {
+    revision: Revision,
+}
+
 fn accepted_response(revision: Revision) -> Response {
-    (StatusCode::ACCEPTED, Json(json!({ "revision": revision }))).into_response()
+    (StatusCode::ACCEPTED, Json(Written { revision })).into_response()
 }

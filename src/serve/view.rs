@@ -35,6 +35,7 @@ use crate::worker::Freeze;
 
 /// The output of `status --output json`, plus the fields that the page needs.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct UpdateView {
     #[serde(flatten)]
@@ -46,6 +47,9 @@ pub(super) struct UpdateView {
     /// Whether a pause waits for the current node to be finished.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pausing: bool,
+    /// The earliest start time that the request names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_before: Option<jiff::Timestamp>,
     /// Where the update will wait for an approval.
     #[serde(skip_serializing_if = "Option::is_none")]
     upcoming_approval: Option<String>,
@@ -55,6 +59,7 @@ pub(super) struct UpdateView {
     /// Why a rollback undid nothing, and which nodes are affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_undone_message: Option<String>,
+    /// How the page shows each node, by name.
     node_status: BTreeMap<NodeName, NodeStatus>,
     /// The nodes that remain to be updated, in order.
     next: Vec<NodeName>,
@@ -114,6 +119,7 @@ impl UpdateView {
             what: account.progress.what(),
             summary: account.progress.headline(),
             pausing: account.progress.is_pausing(),
+            not_before: state.request.as_ref().and_then(|request| request.not_before),
             upcoming_approval: account.upcoming_approval(),
             waiting_numbers: account.progress.waiting.as_ref().map(|why| numbers(&why.numbers)).unwrap_or_default(),
             not_undone_message: account.progress.not_undone_in_words(),
@@ -181,6 +187,7 @@ pub(super) fn account(loaded: &LoadedUpdate, nodes: Option<&ClusterPoll>, clock:
 
 /// An event of an update.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct EventView {
     pub revision: Revision,
@@ -191,6 +198,7 @@ pub(super) struct EventView {
     /// A one-line summary.
     pub what: String,
     /// The stored data, or `None` if it is unreadable.
+    #[cfg_attr(test, schemars(with = "Option<serde_json::Map<String, serde_json::Value>>"))]
     pub data: Option<serde_json::Value>,
 }
 
@@ -205,6 +213,7 @@ impl EventView {
 
 /// A node that an update took out of service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct OutOfService {
     pub node: NodeName,
@@ -232,6 +241,7 @@ pub(super) fn out_of_service(account: &UpdateStatus, history: &History) -> Vec<O
 
 /// A node as of the latest poll.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct NodeView {
     name: NodeName,
@@ -240,9 +250,11 @@ pub(super) struct NodeView {
     state: Option<NodeState>,
     serves: bool,
     availability: Availability,
+    /// Whether the node is out and no worker returns it to service, or its certificate cannot be verified.
     needs_attention: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     instance_type: Option<InstanceType>,
+    /// The server version in gossip.
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
     /// The TLS error, if that is why the poll failed.
@@ -252,6 +264,7 @@ pub(super) struct NodeView {
 
 /// An AWS scheduled event for a node's instance.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub(super) struct AwsNotice {
     what: String,
     command: String,
@@ -259,6 +272,7 @@ pub(super) struct AwsNotice {
 
 /// Why a cluster needs an operator.
 #[derive(Clone, Copy, Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 enum Attention {
     Alert,
@@ -280,6 +294,7 @@ impl Attention {
 
 /// A cluster, with its nodes and its most relevant update.
 #[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ClusterView {
     name: ClusterName,
@@ -291,12 +306,14 @@ pub(super) struct ClusterView {
     /// AWS scheduled events, each with the command that pre-empts it.
     #[serde(rename = "awsEvents", skip_serializing_if = "Vec::is_empty")]
     scheduled_events: Vec<AwsNotice>,
+    /// The cluster's state in one line. Absent if its nodes were not polled.
     #[serde(skip_serializing_if = "Option::is_none")]
     headline: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     attention: Option<Attention>,
     /// The notices about the cluster and its update.
     notices: Vec<Notice>,
+    /// What to do, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     steps: Vec<Step>,
     nodes: Vec<NodeView>,

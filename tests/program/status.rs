@@ -431,3 +431,25 @@ fn a_pipe_is_told_on_stderr_what_a_long_wait_is_for() {
         assert!(reminders[0].contains("requested delay"), "{log}");
     }
 }
+
+#[test]
+fn a_repeated_apply_replaces_the_advice_to_retry() {
+    let fixture = configured();
+    fixture.extend_config(&format!(
+        "[commands.patch]\ncommand = ['/bin/cat', '{}']\nrestarts = 'nothing'\n",
+        fixture.path("fixed")
+    ));
+    let patch = ["apply", "--run", "patch", "--nodes", "node-4", "--yes"];
+    assert_outcome(fixture.outcome(&patch), exit::FAILED, &["esdb-rollout retry"]);
+    let latest = || {
+        let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
+        status["update"].as_str().unwrap().to_owned()
+    };
+    let failed = latest();
+
+    fixture.write("fixed", "");
+    fixture.run_ok(&patch);
+    let shown = fixture.output_of(&["status", &failed]);
+    assert!(shown.contains(&format!("Update {} has since done this work", latest())), "{shown}");
+    assert!(shown.contains("No such file") && !shown.contains("rollout retry"), "{shown}");
+}

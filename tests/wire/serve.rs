@@ -4,6 +4,7 @@
 //! Updates run in virtual time. Each test then resumes real time and sends requests over a socket.
 
 mod deleted_streams;
+mod document;
 mod operations;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use uuid::Uuid;
 
+use self::document::DOCUMENT;
 use crate::support::free_addresses;
 
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
@@ -94,7 +96,9 @@ impl Served {
     async fn json(&self, path: &str) -> Value {
         let response = self.get(path).await;
         assert_eq!(response.status(), 200, "{path}");
-        response.json().await.unwrap()
+        let json = response.json().await.unwrap();
+        DOCUMENT.assert_documents(&Method::GET, path, 200, &json);
+        json
     }
 
     /// Polls until `condition` holds, because the first read can take longer than a request waits.
@@ -109,8 +113,11 @@ impl Served {
     }
 
     async fn send(&self, method: Method, path: &str, body: &Value) -> (u16, Value) {
-        let response = self.request(method, path).json(body).send().await.unwrap();
-        (response.status().as_u16(), response.json().await.unwrap())
+        let response = self.request(method.clone(), path).json(body).send().await.unwrap();
+        let status = response.status().as_u16();
+        let json = response.json().await.unwrap();
+        DOCUMENT.assert_documents(&method, path, status, &json);
+        (status, json)
     }
 
     async fn steer(&self, update: UpdateId, command: &str, body: Value) -> (u16, Value) {
@@ -125,7 +132,13 @@ impl Served {
 
 fn config() -> Config {
     let text = "[store]\nconnection = \"esdb://10.0.1.1:2113\"\n[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n";
-    Config::parse("x.toml".as_ref(), text).unwrap()
+    let commands = "
+        hooks = { before_node = 'drain' }
+        [commands]
+        drain = { command = ['/bin/true'], restarts = 'nothing' }
+        patch = { command = ['/bin/true'], restarts = 'nothing' }
+        upgrade = { command = ['/bin/true'], restarts = 'nothing', arguments = { version = '.*' } }";
+    Config::parse("x.toml".as_ref(), &format!("{text}{commands}")).unwrap()
 }
 
 /// Whether a response of `/api/updates` lists every update.
@@ -157,99 +170,6 @@ async fn two_updates() -> (Rig, Rig, Served) {
     (rig, second, served)
 }
 
-/// The OpenAPI document, with a schema validator.
-struct Document(Value);
-
-impl Document {
-    fn read() -> Self {
-        Self(serde_json::from_str(include_str!("../../src/serve/openapi.json")).unwrap())
-    }
-
-    fn resolve<'a>(&'a self, schema: &'a Value) -> &'a Value {
-        match schema["$ref"].as_str() {
-            Some(path) => self.0.pointer(path.trim_start_matches('#')).unwrap_or_else(|| panic!("{path}")),
-            None => schema,
-        }
-    }
-
-    /// Validates `value`, and adds any violations to `errors`. It supports only the parts of JSON Schema that the
-    /// document uses.
-    fn check(&self, schema: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
-        let schema = self.resolve(schema);
-        if let Some(alternatives) = schema["anyOf"].as_array() {
-            self.check_any_of(alternatives, value, at, errors);
-            return;
-        }
-
-        Self::check_type(&schema["type"], value, at, errors);
-
-        if let Some(words) = schema["enum"].as_array()
-            && value.is_string()
-            && !words.contains(value)
-        {
-            errors.push(format!("{at}: {value} is none of {words:?}"));
-        }
-
-        for (n, item) in value.as_array().into_iter().flatten().enumerate() {
-            self.check(&schema["items"], item, &format!("{at}/{n}"), errors);
-        }
-
-        self.check_properties(schema, value, at, errors);
-    }
-
-    /// If no alternative fits, reports the violations of all of them.
-    fn check_any_of(&self, alternatives: &[Value], value: &Value, at: &str, errors: &mut Vec<String>) {
-        let violations_of = |alternative: &Value| {
-            let mut violations = Vec::new();
-            self.check(alternative, value, at, &mut violations);
-            violations
-        };
-        let violations: Vec<Vec<String>> = alternatives.iter().map(violations_of).collect();
-        if !violations.iter().any(Vec::is_empty) {
-            errors.extend(violations.into_iter().flatten());
-        }
-    }
-
-    /// `allowed` is the name of a type, or a list of names.
-    fn check_type(allowed: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
-        let kind = match value {
-            Value::Null => "null",
-            Value::Bool(_) => "boolean",
-            Value::Number(n) if n.is_u64() => "integer",
-            Value::Number(_) => "number",
-            Value::String(_) => "string",
-            Value::Array(_) => "array",
-            Value::Object(_) => "object",
-        };
-
-        let fits = |wanted: &Value| wanted == kind || (wanted == "number" && kind == "integer");
-        let is_allowed = match allowed.as_array() {
-            Some(names) => names.iter().any(fits),
-            None => fits(allowed),
-        };
-        if !is_allowed {
-            errors.push(format!("{at}: expected {allowed}, found {value}"));
-        }
-    }
-
-    /// An object must have every required property, and no undocumented one.
-    fn check_properties(&self, schema: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
-        let Some(properties) = schema["properties"].as_object() else { return };
-        let Some(object) = value.as_object() else { return };
-
-        let required = schema["required"].as_array().unwrap();
-        let missing = required.iter().filter(|name| !object.contains_key(name.as_str().unwrap()));
-        errors.extend(missing.map(|name| format!("{at}: {name} is missing")));
-
-        for (name, inner) in object {
-            match properties.get(name) {
-                Some(schema) => self.check(schema, inner, &format!("{at}/{name}"), errors),
-                None => errors.push(format!("{at}: {name} is undocumented")),
-            }
-        }
-    }
-}
-
 /// Converts a route such as `/updates/:id` to OpenAPI's `/updates/{id}`.
 fn to_template(route: &str) -> String {
     let convert = |part: &str| match part.strip_prefix(':') {
@@ -263,7 +183,7 @@ fn to_template(route: &str) -> String {
 async fn the_api_conforms_to_its_openapi_document() {
     let (first, second, mut served) = two_updates().await;
     served.until("/api/updates", is_complete).await;
-    let document = Document::read();
+    let document = &*DOCUMENT;
     assert_eq!(served.json("/api/openapi.json").await, document.0);
 
     // The document lists exactly the routes in the source code.
@@ -273,25 +193,23 @@ async fn the_api_conforms_to_its_openapi_document() {
     assert_eq!(documented, served_at);
 
     // Every read endpoint responds as documented, also to an unknown and to a malformed id.
-    let mut errors = Vec::new();
     let schema_of = |response: &Value| response["content"]["application/json"]["schema"].clone();
     for (path, methods) in document.0["paths"].as_object().unwrap() {
         let Some(responses) = methods["get"]["responses"].as_object() else { continue };
         let schema = schema_of(&responses["200"]);
         if !schema.is_null() && path != "/api/openapi.json" {
             for update in [first.update, second.update] {
-                let response = served.json(&path.replace("{id}", &update.to_string())).await;
-                document.check(&schema, &response, path, &mut errors);
+                served.json(&path.replace("{id}", &update.to_string())).await;
             }
         }
 
         if !path.contains("{id}") {
             continue;
         }
-        for (unknown, status) in [(Uuid::nil().to_string(), "404"), ("x".into(), "400")] {
+        for (unknown, status) in [(Uuid::nil().to_string(), 404), ("x".into(), 400)] {
             let response = served.get(&path.replace("{id}", &unknown)).await;
-            assert_eq!(response.status().as_str(), status, "{path}");
-            document.check(&schema_of(&responses[status]), &response.json().await.unwrap(), path, &mut errors);
+            assert_eq!(response.status(), status, "{path}");
+            document.assert_documents(&Method::GET, path, status, &response.json().await.unwrap());
         }
     }
 
@@ -299,22 +217,19 @@ async fn the_api_conforms_to_its_openapi_document() {
     served.token = Some(PROMETHEUS);
     for (path, methods) in document.0["paths"].as_object().unwrap() {
         let at = path.replace("{id}", &second.update.to_string()).replace("{command}", "pause");
-        for (method, operation) in methods.as_object().unwrap().iter().filter(|(method, _)| *method != "get") {
+        for method in methods.as_object().unwrap().keys().filter(|method| *method != "get") {
             let method: Method = method.to_uppercase().parse().unwrap();
             let (status, problem) = served.send(method.clone(), &at, &json!({ "why": "x" })).await;
             assert_eq!(status, 403, "{path}: {problem}");
-            document.check(&schema_of(&operation["responses"]["403"]), &problem, path, &mut errors);
 
             served.token = Some(ADA);
             let oversized = json!({ "why": "x".repeat(16 << 10) });
             let (status, problem) = served.send(method, &at.replace("{name}", "prod"), &oversized).await;
             assert_eq!(status, 413, "{path}: {problem}");
             assert!(problem["error"].to_string().contains("16 KiB"), "{path}: {problem}");
-            document.check(&schema_of(&operation["responses"]["413"]), &problem, path, &mut errors);
             served.token = Some(PROMETHEUS);
         }
     }
-    assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -460,6 +375,10 @@ async fn the_api_plans_updates_and_freezes_clusters() {
     assert_eq!(opens.len(), 3, "{opens:?}");
     assert_eq!(opens[0], "Sat 3 Jan 02:00 (Europe/Madrid)", "{opens:?}");
 
+    let booked = json!({ "targetInstanceType": "m6i.xlarge", "window": window, "notBefore": "2026-01-05T00:00:00Z" });
+    let (_, later) = served.send(Method::POST, "/api/plan", &booked).await;
+    assert_eq!(later["opens"][0], opens[1], "no window opens before the start time");
+
     let size = &plan["sizes"][0];
     assert_eq!(size["load"], json!(1.0), "{size}");
     assert_eq!(size["now"]["vcpus"], json!(2), "{size}");
@@ -604,11 +523,6 @@ async fn a_repeated_request_starts_one_update() {
         tokio::join!(served.start_once(rig.update, &request), served.start_once(rig.update, &request));
     assert_eq!(first.0, 201);
     assert_eq!(&first, &second);
-
-    let document = Document::read();
-    let mut errors = Vec::new();
-    document.check(&document.0["components"]["schemas"]["Started"], &first.1, "started", &mut errors);
-    assert!(errors.is_empty(), "{errors:?}");
 
     let (_worker, mut served) = Served::start(rig.worker(1), Some(TOKENS));
     served.get("/").await;

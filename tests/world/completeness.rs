@@ -112,15 +112,6 @@ fn the_status_describes_every_option() {
 }
 
 #[test]
-fn the_api_documents_every_option_of_an_update() {
-    let document: Value = serde_json::from_str(include_str!("../../src/serve/openapi.json")).unwrap();
-    let documented = &document["components"]["schemas"]["Update"]["properties"];
-    for name in names(&json!(Spec::with_every_option())) {
-        assert!(documented.get(name).is_some(), "the schema `Update` in openapi.json lacks {name}");
-    }
-}
-
-#[test]
 fn the_timeline_has_details_for_every_added_event_type() {
     for name in feature_types() {
         let path = format!("{}/tests/fixtures/events/added/{name}.json", env!("CARGO_MANIFEST_DIR"));

@@ -97,7 +97,7 @@ fn sources(below: &str) -> Vec<String> {
         if path.is_dir() {
             let entries = fs::read_dir(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
             unvisited.extend(entries.map(|entry| entry.expect("an entry of the directory").path()));
-        } else if path.extension().is_some_and(|e| e == "rs") && !path.ends_with("tests.rs") {
+        } else if path.extension().is_some_and(|e| e == "rs") && !path.to_string_lossy().ends_with("tests.rs") {
             let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
             sources.push(text.split("#[cfg(test)]").next().unwrap_or_default().to_owned());
         }

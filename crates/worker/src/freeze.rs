@@ -18,6 +18,7 @@ pub const CLUSTER_THAWED: &str = "ClusterThawed";
 
 /// A change freeze: no further node of the cluster is selected until it ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Freeze {
     /// When the freeze expires.
     pub until: Timestamp,

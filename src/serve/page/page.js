@@ -250,7 +250,7 @@ function lead(update, waiting) {
   const parts = [];
   // A freeze has its own line.
   if (waiting && waiting.code !== 'frozen') {
-    const detail = waiting.code === 'notBefore' ? waiting.detail.replace(/at (\d{4}-\S+Z)$/, (_, at) => `on ${clock(at, true).textContent}`) : waiting.detail;
+    const detail = waiting.code === 'notBefore' && update.notBefore ? `scheduled to start on ${clock(update.notBefore, true).textContent}` : waiting.detail;
     parts.push(sentence(update.waitingNumbers ? `${detail} (${update.waitingNumbers})` : detail));
   }
   if (update?.upcomingApproval && !isFailing(update)) parts.push(update.upcomingApproval);

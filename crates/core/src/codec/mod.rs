@@ -6,7 +6,7 @@ mod limits;
 mod members;
 mod request;
 #[cfg(test)]
-pub(crate) mod schema;
+mod schema;
 mod shorten;
 
 use serde::{Deserialize, Serialize};

@@ -9,10 +9,9 @@ use std::path::Path;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-pub(crate) use self::request::SpecFields;
 use crate::event::{AdmissionEvent, Event, Kind, Spec};
 
-const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test -p esdb-rollout-core codec::schema";
+const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo most --lib schema";
 const SCHEMA: &str = "docs/events.schema.json";
 const PAGE: &str = "docs/reference/events.md";
 /// The marker in the page below which the content is generated.

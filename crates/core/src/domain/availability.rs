@@ -9,6 +9,7 @@ use super::verdict::MemberVerdict;
 
 /// Whether a member's process is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum Availability {
     /// It responds.

@@ -11,7 +11,7 @@ use super::stored::shown_as_stored;
 
 /// The state of a server process in gossip (`VNodeState`, unchanged from 22.10 to 26.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub enum NodeState {
     /// Storage services are starting.
     Initializing,

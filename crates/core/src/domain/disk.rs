@@ -4,7 +4,7 @@ use std::fmt;
 
 /// A disk, identified by its mount point.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Disk {
     /// The mount point.
     pub mount: String,

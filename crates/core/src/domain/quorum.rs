@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The configured number of voting nodes (`ClusterSize`). It is never derived from gossip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]
 pub struct Voters(pub u32);
 

@@ -6,7 +6,7 @@ use super::words::megabytes_or_gigabytes;
 
 /// The options of a scavenge. An absent option uses the server's default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Scavenge {
     /// The percentage of time during which the scavenge runs.

@@ -11,7 +11,7 @@ macro_rules! stored {
     ($(#[$attribute:meta])* enum $name:ident { $($(#[$variant_attribute:meta])* $variant:ident),* $(,)? } $($more:tt)*) => {
         $(#[$attribute])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ::serde::Serialize, ::serde::Deserialize)]
-        #[cfg_attr(test, derive(schemars::JsonSchema))]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(rename_all = "camelCase")]
         pub enum $name { $($(#[$variant_attribute])* $variant),* }
 
@@ -32,7 +32,7 @@ macro_rules! stored {
     (@struct [$(#[$attribute:meta])* $name:ident] [$($fields:tt)*]) => {
         $(#[$attribute])*
         #[derive(Clone, Debug, PartialEq, ::serde::Serialize, ::serde::Deserialize)]
-        #[cfg_attr(test, derive(schemars::JsonSchema))]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(rename_all = "camelCase")]
         pub struct $name { $($fields)* }
     };

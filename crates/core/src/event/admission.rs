@@ -7,7 +7,7 @@ use crate::domain::stored::stored;
 
 /// An event of a cluster's admission stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "type", content = "data")]
 pub enum AdmissionEvent {
     /// The update became the cluster's active update.

@@ -9,7 +9,7 @@ const MEDIAN_OVER: Duration = Duration::from_secs(60);
 
 /// The options of a canary.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CanarySpec {
     /// How long the canary must be measured as the leader, in seconds: from 5 to 86400.

@@ -10,7 +10,7 @@ with_requester! {
         /// The cluster's name in the worker's configuration.
         cluster: ClusterName,
         #[serde(flatten, with = "crate::event::strategy")]
-        #[cfg_attr(test, schemars(with = "crate::codec::schema::SpecFields"))]
+        #[cfg_attr(feature = "schema", schemars(with = "crate::event::spec_fields::SpecFields"))]
         spec: Spec,
         /// The target instance type, for `Ec2InstanceTypeUpdate` only. `m6i.xlarge,esdb-4=m6i.large` sets a different
         /// type for one node.

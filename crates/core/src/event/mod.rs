@@ -34,6 +34,8 @@ pub mod operation;
 mod refusal;
 mod run;
 mod spec;
+#[cfg(feature = "schema")]
+pub mod spec_fields;
 mod strategy;
 pub mod window;
 
@@ -123,7 +125,7 @@ macro_rules! events {
     ($( $word:ident: $($name:ident)*; )*) => {
         /// An event in an update's stream. The stored event type is the name of the variant.
         #[derive(Clone, Debug, PartialEq, Serialize)]
-        #[cfg_attr(test, derive(schemars::JsonSchema))]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(tag = "type", content = "data")]
         pub enum Event {
             $($( $name($name), )*)*

@@ -9,7 +9,7 @@ use crate::event::{CanarySpec, Operation};
 
 /// The write probe: a client that writes to the cluster during the update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ProbeSpec {
     /// The longest allowed write gap, in seconds. A longer gap blocks the next node.
@@ -31,7 +31,7 @@ impl ProbeSpec {
 
 /// The operation of an update, and its options.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Spec {
     /// The operation to perform on each node.

@@ -23,6 +23,7 @@ const WARNINGS_MAX: usize = 1000;
 
 /// A problem that did not stop the update, but that an operator should check.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Warning {
     /// Stable code.
     pub code: &'static str,

@@ -25,6 +25,7 @@ use crate::update::{Canary, History, resign_by_hand};
 const ANY_TYPE: &str = "TYPE";
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct FailureSummary {
     pub code: String,

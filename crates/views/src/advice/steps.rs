@@ -31,6 +31,7 @@ const WAITS_FOR_A_COMMAND: [&str; 3] = [reason::PAUSED, reason::APPROVAL_AWAITED
 
 /// What a step does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "action", rename_all = "camelCase")]
 pub enum Action {
     /// Follow a remedy that no single command carries out.
@@ -55,12 +56,14 @@ pub enum Action {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Step {
     #[serde(flatten)]
     pub action: Action,
     /// What to do, or when to run the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub text: Option<String>,
+    /// A shell command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     /// Whether it is an option in place of the previous step, because it skips a safeguard or undoes the update.

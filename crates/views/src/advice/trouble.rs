@@ -15,6 +15,7 @@ use crate::text::length;
 
 /// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Trouble {
     /// A short title, such as `esdb-4 is DOWN`.

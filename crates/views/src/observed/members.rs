@@ -16,6 +16,7 @@ use crate::update::{History, Outage, Service};
 
 /// A member as it is now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Member {
     /// Its name, or else its address.
@@ -32,6 +33,7 @@ pub struct Member {
     /// The state that it reports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<NodeState>,
+    /// Whether it serves clients.
     pub serves: bool,
     /// Whether an unfinished update has taken it out of service, or may restart it.
     pub restart_expected: bool,

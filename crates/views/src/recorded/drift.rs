@@ -18,6 +18,7 @@ use crate::update::Update;
 
 /// What to change outside esdb-rollout so that it agrees with the instances.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Drift {
     /// What to do, and what happens otherwise.
@@ -29,6 +30,7 @@ pub struct Drift {
 
 /// A managed node and its instance type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct DriftedNode {
     /// The node, and what manages it.

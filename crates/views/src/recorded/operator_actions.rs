@@ -13,6 +13,7 @@ use crate::recorded::events;
 const SHOWN: usize = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OperatorAction {
     pub at: Timestamp,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -21,6 +22,7 @@ pub struct OperatorAction {
     pub action: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+    /// Whether a worker refused the command.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) refused: bool,
     #[serde(skip)]

@@ -10,6 +10,7 @@ use crate::lifecycle::state::{End, State};
 
 /// The progress of a rollback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Rollback {
     /// The instance types that are being restored.

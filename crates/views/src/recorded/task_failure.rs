@@ -12,6 +12,7 @@ use crate::update::Update;
 
 /// An unsuccessful last run of a node's task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct TaskFailure {
     /// The node on which the task ran.

@@ -1,6 +1,6 @@
 //! The state of an update, in the one word that every output for people uses.
 
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 
 use crate::domain::reason;
 use crate::domain::reason::{STORE_AWAY, WINDOW_CLOSED};
@@ -12,7 +12,9 @@ use crate::recorded::why::Why;
 use crate::text::codes::{is_observed, is_of_the_cluster};
 use crate::update::Update;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
 pub enum UpdateState {
     /// No worker has picked it up.
     Queued,
@@ -28,6 +30,7 @@ pub enum UpdateState {
     Completed,
     Failed,
     Cancelled,
+    #[serde(rename = "rolled back")]
     RolledBack,
     Superseded,
     Rejected,
@@ -97,11 +100,5 @@ impl UpdateState {
             Self::Superseded => "superseded",
             Self::Rejected => "rejected",
         }
-    }
-}
-
-impl Serialize for UpdateState {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.word())
     }
 }

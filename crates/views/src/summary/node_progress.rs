@@ -14,6 +14,7 @@ use crate::update::{Activity, CurrentNode, History, Service};
 
 /// The progress of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct NodeProgress {
     /// The node's name.

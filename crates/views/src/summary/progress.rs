@@ -35,6 +35,7 @@ use crate::update::{History, Warning};
 
 /// A waiver of a preflight check that is currently in effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct LiveWaiver {
     /// The code of the check.
@@ -87,6 +88,7 @@ fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
 
 /// The progress of an update.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Progress {
     /// `completed`, `failed`, `cancelled`, `rejected`, `parked` or `running`.
@@ -96,6 +98,7 @@ pub struct Progress {
     /// The cluster, or `None` if the request is unreadable.
     pub cluster: Option<ClusterName>,
     /// The value of `strategy` that requests the operation.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::event::spec_fields::Strategy>"))]
     pub strategy: Option<&'static str>,
     /// The requested instance type.
     pub target_instance_type: Option<InstanceType>,
@@ -146,6 +149,7 @@ pub struct Progress {
     /// Whether the update is blocked: its history is invalid, it is parked, or its current step is delayed.
     #[serde(skip)]
     pub stuck: bool,
+    /// The state, in the word that every output for people uses.
     pub(super) state: UpdateState,
     /// The rollback, if one is running or has finished.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -10,6 +10,7 @@ use crate::text::{names, plain};
 
 /// The server version of each member, or `None` for a member that reports none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub(crate) struct ServerVersions(BTreeMap<NodeName, Option<String>>);
 
 impl ServerVersions {

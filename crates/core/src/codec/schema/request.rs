@@ -1,40 +1,11 @@
-//! The schema of the fields that hold a request's spec.
+//! Completes the schema of a stored request with every strategy.
 
-use schemars::{JsonSchema, SchemaGenerator};
+use schemars::SchemaGenerator;
 use serde_json::{Value, json};
 
 use super::Definitions;
-use crate::domain::ids::UpdateId;
 use crate::domain::scavenge::Scavenge;
 use crate::event::{CanarySpec, Operation, ProbeSpec, Run, Spec};
-
-// The fields that `Spec::take` removes from a request.
-#[derive(JsonSchema)]
-#[serde(rename_all = "camelCase")]
-#[expect(dead_code, reason = "only its schema is used")]
-pub(crate) struct SpecFields {
-    /// The operation to perform on each node.
-    #[serde(default)]
-    strategy: Strategy,
-    /// The command to run on each node. Required by the strategy `Command`.
-    run: Option<Run>,
-    /// Options of the strategy `Scavenge`.
-    scavenge: Option<Scavenge>,
-    /// Measure write availability, with any strategy.
-    probe: Option<ProbeSpec>,
-    /// Try the first resized voter as the leader before resizing the others. Implies `probe`.
-    canary: Option<CanarySpec>,
-    /// The finished update that this one rolls back. A change freeze does not block a rollback.
-    rollback_of: Option<UpdateId>,
-}
-
-/// The operation to perform on each node, by its stored name.
-#[derive(Default, JsonSchema, serde::Serialize)]
-enum Strategy {
-    /// [`strategies`] replaces the variants.
-    #[default]
-    Ec2InstanceTypeUpdate,
-}
 
 /// The generator's definitions, with every strategy.
 pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {

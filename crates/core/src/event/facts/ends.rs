@@ -18,7 +18,7 @@ macro_rules! ends {
             /// The nodes that are not known to be running. Any node listed here needs immediate attention.
             not_running: Vec<NodeName>,
             /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
-            #[cfg_attr(test, schemars(with = "Workloads"))]
+            #[cfg_attr(feature = "schema", schemars(with = "Workloads"))]
             workloads?: Workloads,
         }
     )* } };
@@ -28,7 +28,7 @@ ends! {
     /// Final event: all nodes were updated or skipped.
     struct UpdateCompleted {
         /// The leader at the end of the update.
-        #[cfg_attr(test, schemars(with = "LowPriorityLeader"))]
+        #[cfg_attr(feature = "schema", schemars(with = "LowPriorityLeader"))]
         low_priority_leader?: LowPriorityLeader,
     }
     /// Final event: the update failed.
@@ -38,7 +38,7 @@ ends! {
         /// The recommended action for the operator.
         remedy: String,
         /// The leader at the end of the update.
-        #[cfg_attr(test, schemars(with = "LowPriorityLeader"))]
+        #[cfg_attr(feature = "schema", schemars(with = "LowPriorityLeader"))]
         low_priority_leader?: LowPriorityLeader,
     }
     /// Final event: the update was cancelled.
@@ -48,7 +48,7 @@ ends! {
         /// The reason given for the cancellation.
         why: Option<String>,
         /// The leader at the end of the update.
-        #[cfg_attr(test, schemars(with = "LowPriorityLeader"))]
+        #[cfg_attr(feature = "schema", schemars(with = "LowPriorityLeader"))]
         low_priority_leader?: LowPriorityLeader,
     }
     /// Final event: another update replaced this one.

@@ -46,7 +46,7 @@ stored! {
         /// The canonical id of the cluster: the sorted addresses of its expected members.
         cluster_id: String,
         /// The operation and its options.
-        #[cfg_attr(test, schemars(with = "Spec"))]
+        #[cfg_attr(feature = "schema", schemars(with = "Spec"))]
         spec?: Spec,
     }
 
@@ -106,7 +106,7 @@ stored! {
         /// The change freeze that blocks the update: the revision of its event in the cluster's freeze stream.
         freeze_revision?: Revision,
         /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
-        #[cfg_attr(test, schemars(with = "Workloads"))]
+        #[cfg_attr(feature = "schema", schemars(with = "Workloads"))]
         workloads?: Workloads,
     }
 
@@ -150,7 +150,7 @@ stored! {
         /// The recommended action for the operator.
         remedy: String,
         /// The gate.
-        #[cfg_attr(test, schemars(with = "GateName"))]
+        #[cfg_attr(feature = "schema", schemars(with = "GateName"))]
         gate?: GateName,
         /// The nodes that did not respond to the worker's last poll.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]

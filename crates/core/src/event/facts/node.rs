@@ -80,10 +80,10 @@ node_facts! {
         /// Absent in older histories.
         epoch?: i32,
         /// The other voters, to detect one that restarts after the election.
-        #[cfg_attr(test, schemars(with = "Vec<FollowerProcess>"))]
+        #[cfg_attr(feature = "schema", schemars(with = "Vec<FollowerProcess>"))]
         followers?: Vec<FollowerProcess>,
         /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
-        #[cfg_attr(test, schemars(with = "Workloads"))]
+        #[cfg_attr(feature = "schema", schemars(with = "Workloads"))]
         workloads?: Workloads,
     }
     /// Another node became the leader.
@@ -212,7 +212,7 @@ node_facts! {
         /// The duration of each phase, in seconds.
         seconds: PhaseSeconds,
         /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
-        #[cfg_attr(test, schemars(with = "Workloads"))]
+        #[cfg_attr(feature = "schema", schemars(with = "Workloads"))]
         workloads?: Workloads,
     }
     /// The node is running in its original state again.
@@ -273,7 +273,7 @@ instance_facts! {
         /// EC2's response.
         ec2: Ec2Word,
         /// EC2's message for the error code.
-        #[cfg_attr(test, schemars(with = "String"))]
+        #[cfg_attr(feature = "schema", schemars(with = "String"))]
         ec2_message?: String,
     }
     /// Intent: reboot a running instance whose node is unresponsive.
@@ -286,7 +286,7 @@ instance_facts! {
         /// `instanceNotRunning` if the reboot was aborted.
         code?: String,
         /// EC2's message for the error code.
-        #[cfg_attr(test, schemars(with = "String"))]
+        #[cfg_attr(feature = "schema", schemars(with = "String"))]
         ec2_message?: String,
     }
     /// Intent: create a capacity reservation for an instance type, so that the node can start with it.

@@ -78,7 +78,7 @@ stored! {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         followers: Vec<FollowerProcess>,
         /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
-        #[cfg_attr(test, schemars(with = "Workloads"))]
+        #[cfg_attr(feature = "schema", schemars(with = "Workloads"))]
         workloads?: Workloads,
     }
 
@@ -93,7 +93,7 @@ stored! {
         /// Why there is no winner.
         reason?: String,
         /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
-        #[cfg_attr(test, schemars(with = "Workloads"))]
+        #[cfg_attr(feature = "schema", schemars(with = "Workloads"))]
         workloads?: Workloads,
     }
 
@@ -112,7 +112,7 @@ stored! {
         /// The canary.
         node: NodeName,
         /// The projections and subscription groups that a leader change interrupted. Absent if unchanged.
-        #[cfg_attr(test, schemars(with = "Workloads"))]
+        #[cfg_attr(feature = "schema", schemars(with = "Workloads"))]
         workloads?: Workloads,
     }
 

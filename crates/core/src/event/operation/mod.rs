@@ -23,7 +23,7 @@ pub(crate) const SCAVENGE_TIMEOUT: Duration = Duration::from_secs(36 * 3600);
 
 /// The operation to perform on each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(tag = "name", rename_all = "camelCase")]
 pub enum Operation {
     /// Stop the instance, change its type, and start it. The request specifies the types.

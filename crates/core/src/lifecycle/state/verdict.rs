@@ -5,7 +5,8 @@ use serde::Serialize;
 use super::{End, State};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(into = "&'static str")]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
 pub enum Verdict {
     Running,
     /// The update needs an operator.
@@ -27,12 +28,6 @@ impl Verdict {
             Self::Cancelled => "cancelled",
             Self::Rejected => "rejected",
         }
-    }
-}
-
-impl From<Verdict> for &'static str {
-    fn from(verdict: Verdict) -> Self {
-        verdict.name()
     }
 }
 

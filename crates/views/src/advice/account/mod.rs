@@ -34,6 +34,7 @@ use crate::update::{Activity, CurrentNode, History};
 
 /// The full status of an update: its progress and its problem, if any.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct UpdateStatus {
     /// The update's progress.
     #[serde(flatten)]

@@ -29,6 +29,7 @@ const NO_QUORUM: &str = "the cluster has NO QUORUM";
 const QUORUM_DELAY: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Status {
     /// The cluster's state in one line. `None` if its nodes were not polled.

@@ -16,6 +16,7 @@ pub const ALERT_DELAY: Duration = Duration::from_secs(10);
 
 /// How urgent a notice is, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum Severity {
     /// An operator is needed. While the update is unfinished, an alert is sent.
@@ -25,6 +26,7 @@ pub enum Severity {
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Notice {
     /// A stable code.

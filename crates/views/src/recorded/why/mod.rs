@@ -25,6 +25,7 @@ use crate::text::short_seconds;
 
 /// The reason why the next step has not started yet.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct Why {
     /// A stable code for scripts.

@@ -8,6 +8,7 @@ use crate::domain::reason::Code;
 use crate::event::{Reason, UpdateRequested};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedFreeze {
     until: Timestamp,
     /// Who froze the cluster, until when, and why.

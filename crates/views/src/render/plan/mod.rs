@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
-use serde_json::json;
 
 use self::fact::Fact;
 pub use self::fact::labelled;
@@ -32,6 +31,7 @@ use esdb_rollout_core::plan::{Assessment, ResolvedSpec};
 
 /// The planned update of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedStep {
     /// The node's name.
@@ -59,6 +59,7 @@ pub struct PlannedStep {
 
 /// A plan, for display as text or JSON.
 #[derive(Clone, Debug, PartialEq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct PlanView {
     /// `ready`, `readyWithWarnings` or `refused`.
@@ -83,16 +84,21 @@ pub struct PlanView {
     pub reasons: Vec<Reason>,
     /// The result of every check, in its stored form.
     #[serde(serialize_with = "with_messages")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<CheckView>"))]
     pub checks: Vec<PlannedCheck>,
+    /// The operation with its arguments and options.
     #[serde(serialize_with = "only_the_spec")]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::event::Spec"))]
     spec: ResolvedSpec,
     /// The steps performed on each node, in order.
     node_steps: Vec<String>,
     hooks: HookNames,
+    /// The change freeze that is in effect.
     freeze: Option<PlannedFreeze>,
     server_versions: ServerVersions,
     /// What the cluster's applications will notice.
     #[serde(serialize_with = "sentences")]
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<String>"))]
     notes: Vec<Fact>,
     /// What a scavenge erases if it is requested now.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,15 +118,23 @@ pub struct PlanView {
     pub is_strict: bool,
 }
 
-/// Adds a `message` to each check: the finding with its node.
+/// The result of a check.
+#[derive(Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct CheckView<'a> {
+    #[serde(flatten)]
+    check: &'a PlannedCheck,
+    /// The finding with its node.
+    message: String,
+}
+
 fn with_messages<S: Serializer>(checks: &[PlannedCheck], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(checks.iter().map(|check| {
-        let mut json = json!(check);
-        json["message"] = match node_label(check) {
-            Some(node) => format!("{node}: {}", check.found).into(),
-            None => check.found.clone().into(),
+        let message = match node_label(check) {
+            Some(node) => format!("{node}: {}", check.found),
+            None => check.found.clone(),
         };
-        json
+        CheckView { check, message }
     }))
 }
 
@@ -133,6 +147,7 @@ fn sentences<S: Serializer>(facts: &[Fact], serializer: S) -> Result<S::Ok, S::E
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum PlanVerdict {
     Ready,
