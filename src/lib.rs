@@ -3,6 +3,8 @@
 //! This library is the program `esdb-rollout`. It exports only what `main.rs` and the tests need, and promises no Rust
 //! API. `ARCHITECTURE.md` gives an overview.
 
+#![cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "a build that only rehearses runs few of the commands"))]
+
 #[cfg(not(unix))]
 compile_error!(
     "esdb-rollout runs on Linux and macOS. On Windows, install it in WSL: https://learn.microsoft.com/windows/wsl/install"

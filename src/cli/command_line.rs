@@ -10,10 +10,8 @@ use crate::cli::args::worker::WorkerArgs;
 use crate::cli::args::{help, hints, parsing, yes};
 use crate::cli::commands::steer::follow_up::{RetryArgs, RollbackArgs};
 #[cfg(feature = "esdb")]
-use crate::cli::commands::{apply, completions, doctor, nodes, policy, projections, setup, sim};
-use crate::cli::commands::{
-    freeze, history, init, list, notify, plan, probe, rehearse, report, start, status, steer, watch,
-};
+use crate::cli::commands::{apply, completions, doctor, nodes, notify, policy, projections, setup, sim};
+use crate::cli::commands::{freeze, history, init, list, plan, probe, rehearse, report, start, status, steer, watch};
 use crate::cli::named::{self, ShortId};
 use crate::cli::output::print::note;
 use crate::cli::output::printed_commands;
@@ -136,6 +134,7 @@ pub enum CliCommand {
     /// End a cluster's change freeze
     Thaw(freeze::ThawArgs),
     /// Test notification channels
+    #[cfg(feature = "esdb")]
     Notify(notify::NotifyArgs),
     /// Write an HTML report of an update
     Report(report::ReportArgs),

@@ -205,7 +205,6 @@ impl Grantee<'_> {
     }
 
     /// `None` if the user's groups are unknown.
-    #[cfg(feature = "esdb")]
     pub fn is_operator(&self) -> Option<bool> {
         if self.is_admin() || OPERATORS.iter().any(|group| self.has_role(group)) {
             return Some(true);

@@ -14,6 +14,7 @@ pub mod init;
 pub mod list;
 #[cfg(feature = "esdb")]
 pub(super) mod nodes;
+#[cfg(feature = "esdb")]
 pub mod notify;
 pub mod plan;
 #[cfg(feature = "esdb")]
