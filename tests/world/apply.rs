@@ -44,6 +44,10 @@ struct Line {
     args: ApplyArgs,
 }
 
+fn arguments(options: &str) -> ApplyArgs {
+    Line::parse_from(["apply", "--cluster", "prod"].into_iter().chain(options.split(' '))).args
+}
+
 /// Hooks that take five seconds, and count the nodes that are drained.
 #[derive(Default)]
 struct Drain {
@@ -134,8 +138,7 @@ impl Fixture {
     }
 
     fn apply(&self, options: &str) -> Process {
-        let args = Line::parse_from(["apply", "--cluster", "prod"].into_iter().chain(options.split(' '))).args;
-        self.spawn(args)
+        self.spawn(arguments(options))
     }
 
     /// Runs `apply` for the update that the rig refers to.

@@ -1,6 +1,9 @@
 //! `--id` and `--only-from`, with which a job can be repeated, duplicated and killed.
 
+use std::sync::atomic::AtomicUsize;
+
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
+use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 
 use super::*;
 
@@ -10,12 +13,32 @@ fn job(request: &str) -> String {
     format!("{request} --id {}", ID.0.simple())
 }
 
+/// Delays one read of the cluster's admissions, by its number.
+struct SlowRead {
+    delayed: usize,
+    reads: AtomicUsize,
+}
+
+#[async_trait::async_trait]
+impl Tap for SlowRead {
+    async fn before(&self, kind: Kind, to: &str) -> usize {
+        if kind == Kind::Read
+            && to == "updatedCluster-prod"
+            && self.reads.fetch_add(1, Ordering::SeqCst) == self.delayed
+        {
+            sleep(Duration::from_secs(30)).await;
+        }
+        0
+    }
+
+    async fn after(&self, _: usize) {}
+}
+
 impl Fixture {
     /// Runs a job, and kills it at the append of its request.
     async fn kill_at_request(&self, options: &str, when: When) {
         let bomb = Bomb::new(0, when);
-        let args = Line::parse_from(["apply", "--cluster", "prod"].into_iter().chain(options.split(' '))).args;
-        let _process = self.spawn_on(&mined(&self.rig, &bomb), args);
+        let _process = self.spawn_on(&mined(&self.rig, &bomb), arguments(options));
         timeout(PATIENCE, bomb.gone.notified()).await.expect("the request is appended");
     }
 
@@ -46,15 +69,15 @@ async fn a_repeated_job_makes_one_update_wherever_it_was_killed() {
 /// The second job finds the update before its plan, after its plan, or when it appends.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn two_jobs_with_one_id_both_report_one_update() {
-    for delay in [0, 1, 8, 11, 20] {
+    for delayed in [0, 1, 2, 3, usize::MAX] {
         let fixture = Fixture::new(vec![]).await;
         let resize = job(&format!("{RESIZE} --only-from m6i.large"));
         let first = fixture.apply(&format!("{resize} --by ada"));
-        sleep(Duration::from_secs(delay)).await;
-        let second = fixture.apply(&format!("{resize} --by bob"));
+        let slow = tapped(&fixture.rig, Arc::new(SlowRead { delayed, reads: AtomicUsize::new(0) }));
+        let second = fixture.spawn_on(&slow, arguments(&format!("{resize} --by bob")));
 
-        assert_eq!(second.result().await, Ok(Exit::Completed), "{delay}");
-        assert_eq!(first.result().await, Ok(Exit::Completed), "{delay}");
+        assert_eq!(second.result().await, Ok(Exit::Completed), "{delayed}");
+        assert_eq!(first.result().await, Ok(Exit::Completed), "{delayed}");
         assert_eq!(fixture.updates().await, [ID]);
         fixture.assert_completed().await;
     }
