@@ -157,6 +157,7 @@ fn recommended(
     if account.status.is_impaired() {
         return None;
     }
+    // A retry would only repeat a later update.
     if account.done_by.is_some() {
         return None;
     }

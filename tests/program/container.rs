@@ -12,8 +12,7 @@ use crate::fixture::{FILE, Fixture, PROGRAM, exit, wait_for};
 fn every_file_can_be_a_variable_that_no_child_inherits() {
     let mut fixture = Fixture::with_shape(Shape::default(), Some(|_, ip| vec![ip]));
     let setup = ["setup", &fixture.node(1), "--ca-file", "env:CA", "--credentials-file", "env:LOGIN"];
-    let (ca, login) = (fixture.read("ca.pem"), fixture.read("admin.cred"));
-    fixture.set_env([("CA", &ca), ("LOGIN", &login)]);
+    fixture.set_env([("CA", fixture.read("ca.pem")), ("LOGIN", fixture.read("admin.cred"))]);
     fixture.run_ok(&setup);
     fixture.allow_writes(FILE);
     fixture.extend_config("[[notify]]\ncommand = ['sh', '-c', 'env > inherited']\n");
@@ -42,7 +41,7 @@ fn every_file_can_be_a_variable_that_no_child_inherits() {
 
     let inherited = fixture.read("inherited");
     assert!(inherited.contains("ESDB_ROLLOUT_CLUSTER="), "{inherited}");
-    for secret in ["changeit", "BEGIN CERTIFICATE", "[clusters."] {
+    for secret in ["changeit", "BEGIN CERTIFICATE", "[clusters.", "REQUEST="] {
         assert!(!inherited.contains(secret), "{inherited}");
     }
 }

@@ -449,7 +449,9 @@ fn a_repeated_apply_replaces_the_advice_to_retry() {
 
     fixture.write("fixed", "");
     fixture.run_ok(&patch);
-    let shown = fixture.output_of(&["status", &failed]);
-    assert!(shown.contains(&format!("Update {} has since done this work", latest())), "{shown}");
-    assert!(shown.contains("No such file") && !shown.contains("rollout retry"), "{shown}");
+    for command in [vec!["status", &failed], [&patch[..], &["--id", &failed]].concat()] {
+        let shown = fixture.output_of(&command);
+        assert!(shown.contains(&format!("Update {} has since done this work", latest())), "{shown}");
+        assert!(shown.contains("No such file") && !shown.contains("rollout retry"), "{shown}");
+    }
 }

@@ -24,7 +24,6 @@ use crate::cli::output::display::ShownWait;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, note_screen, print, print_screen};
 use crate::cli::output::status::show_status;
-use crate::cli::output::terminal::shown_id;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
@@ -147,9 +146,6 @@ pub async fn execute(
             let is_frozen = account.progress.waiting.as_ref().is_some_and(|why| why.code == FROZEN);
             let freezes = Vec::from_iter(freezes.lines(clock.wall()).filter(|_| !is_frozen));
             let mut notes = scheduled;
-            if let Some(later) = account.done_by {
-                notes.push(format!("Update {} has since done this work, so no retry is needed.", shown_id(later)));
-            }
             if observed.is_led() {
                 notes.extend(kept_nodes_note(&observed.tracked, log, clock).await);
             }

@@ -396,9 +396,13 @@ async fn run_apply(
     Prepared { task, worker, fleets }: Prepared,
 ) -> Result<Exit, Failure> {
     let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(config) });
+    let mut notify = config.notify.clone();
+    if let Some(request) = &args.request.from {
+        notify.hide(request);
+    }
     // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
     // workers are down.
-    let template = Notifier { heartbeat: None, ..notifier(config.notify.clone(), &worker)? };
+    let template = Notifier { heartbeat: None, ..notifier(notify, &worker)? };
     let worker_starts = Arc::new(tokio::sync::Notify::new());
     let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
 

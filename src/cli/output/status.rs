@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::app::failure::Failure;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, print, print_screen};
+use crate::cli::output::terminal::shown_id;
 use crate::domain::ids::UpdateId;
 use crate::views::frame::Steps;
 use crate::views::screen::Form;
@@ -53,7 +54,11 @@ pub(crate) fn at_keyboard(account: &UpdateStatus) -> UpdateStatus {
 }
 
 /// Prints a status. The `notes` are part of a terminal's frame, and otherwise go to stderr.
-pub(crate) fn show_status(account: &UpdateStatus, notes: Vec<String>, output: Output) -> Result<(), Failure> {
+pub(crate) fn show_status(account: &UpdateStatus, mut notes: Vec<String>, output: Output) -> Result<(), Failure> {
+    if let Some(later) = account.done_by {
+        notes.insert(0, format!("Update {} has since done this work, so no retry is needed.", shown_id(later)));
+    }
+
     let printed = match (output, form()) {
         (Output::Json, _) => print(&serde_json::to_string(account).map_err(Failure::other)?),
         (Output::Table, Form::Full) => print_screen(&account.full_screen()),

@@ -103,8 +103,10 @@ impl Document {
         let Some(object) = value.as_object() else { return };
         let others = &schema["additionalProperties"];
         let Some(properties) = schema["properties"].as_object() else {
-            for (name, inner) in object.iter().filter(|_| others.is_object()) {
-                self.check(others, inner, &format!("{at}/{name}"), errors);
+            if others.is_object() {
+                for (name, inner) in object {
+                    self.check(others, inner, &format!("{at}/{name}"), errors);
+                }
             }
             return;
         };

@@ -91,8 +91,9 @@ async fn a_job_never_continues_another_update() {
     other.signals.send_replace(Interrupt::Pause("Ctrl-C"));
     assert_eq!(other.result().await, Ok(Exit::Interrupted));
 
-    let (exit, refusal) = fixture.apply(&job(RESIZE)).result().await.unwrap_err();
+    let (exit, refusal) = fixture.apply(&job(&format!("{RESIZE} --only-from m6i.large"))).result().await.unwrap_err();
     assert_eq!(exit, Exit::Refused, "{refusal}");
+    assert!(!refusal.contains("--supersede"), "{refusal}");
     fixture.assert_paused_cleanly().await;
 
     fixture.rig.append(CancelRequested::default().into(), 900).await;

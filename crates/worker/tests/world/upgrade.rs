@@ -251,7 +251,8 @@ async fn assert_finished(name: &str, events: &[StoredEvent], cut: usize, effect:
     let has_canary = WITH_CANARY.contains(&name);
     let operator = if has_canary { Some(tokio::spawn(retry_lost_elections(rig.share()))) } else { None };
     let ended = rig.until_end(LIMIT).await;
-    let (history, state) = (ended.recorded(), ended.state().clone());
+    let history = ended.recorded();
+    let state = ended.state().clone();
     worker.abort();
     if let Some(operator) = operator {
         operator.abort();

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
 use super::{Apply, ApplyArgs, CHECKING_MEMBERS, members_unknown, note_if_slow, prompt};
+use crate::app::done_by::done_by;
 use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
@@ -192,7 +193,11 @@ impl<'a> Attendance<'a> {
         let mut account = None;
         let mut notes = Vec::new();
         if shows_status {
-            let (status, more) = Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await;
+            let (mut status, more) =
+                Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await;
+            if let Some(later) = Box::pin(done_by(self.tracked(), log, clock)).await {
+                status.set_done_by(later);
+            }
             account = Some(status);
             notes = more;
         }
@@ -204,6 +209,9 @@ impl<'a> Attendance<'a> {
         }
         let output = self.apply.args.output;
         let shown = account.as_ref().filter(|_| output == Output::Table);
+        if self.apply.args.id.is_some() && Exit::of_ending(ending) == Exit::Refused {
+            notes.push("This ID stays rejected. To request the update again, pass another --id.".to_owned());
+        }
         notes.extend(self.node_out_of_service_warning(&view));
         notes.extend(self.advice(shown, ending == Ending::NodeNotRunning));
 

@@ -76,7 +76,8 @@ impl<'a> RecentUpdate<'a> {
 
     /// Whether this later update of the cluster has done what `earlier` left, so that a retry would only repeat it.
     pub fn did_the_work_of(self, earlier: RecentUpdate<'_>) -> bool {
-        let (Some(plan), Some(request)) = (&earlier.state().plan, &earlier.state().request) else { return false };
+        let Some(plan) = &earlier.state().plan else { return false };
+        let Some(request) = &earlier.state().request else { return false };
         let operation = &earlier.update.spec().operation;
         if !earlier.left_work() || !is_completed(self) || self.update.spec().operation != *operation {
             return false;
