@@ -16,18 +16,22 @@ FROM rust:1.95.0-alpine3.22 AS build
 RUN apk add --no-cache build-base ca-certificates-bundle
 WORKDIR /src
 COPY --from=manifests /src ./
-RUN cargo build --locked --release --package esdb-rollout
+# The release workflow selects `dist`, which is faster to run and slower to build.
+ARG PROFILE=release
+RUN cargo build --locked --profile "$PROFILE" --package esdb-rollout
 COPY projections projections
 COPY crates crates
 COPY src src
 # Cargo detects changes by modification time, and COPY preserves the checkout's older times.
-RUN find src crates -name '*.rs' -exec touch {} + && cargo build --locked --release --package esdb-rollout && \
+RUN find src crates -name '*.rs' -exec touch {} + && \
+    cargo build --locked --profile "$PROFILE" --package esdb-rollout && \
     mkdir -p image/tmp && chmod 1777 image/tmp
 
 FROM scratch
+ARG PROFILE=release
 COPY --from=build /src/image/ /
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
-COPY --from=build /src/target/release/esdb-rollout /usr/local/bin/esdb-rollout
+COPY --from=build /src/target/$PROFILE/esdb-rollout /usr/local/bin/esdb-rollout
 ENV PATH=/usr/local/bin
 # A numeric user lets an orchestrator verify that it is not root. A worker needs no home directory.
 USER 65532:65532

@@ -38,7 +38,7 @@ jobs:
       - name: Check that the tag matches Cargo.toml
         run: grep -qxF "version = \"${VERSION#v}\"" Cargo.toml
       - name: Build the image
-        run: docker build --tag "${IMAGE,,}:${VERSION#v}-$ARCH" .
+        run: docker build --build-arg PROFILE=dist --tag "${IMAGE,,}:${VERSION#v}-$ARCH" .
       - name: Rehearse with the image's binary
         run: |
           container=$(docker create "${IMAGE,,}:${VERSION#v}-$ARCH")
@@ -90,9 +90,9 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
-      - run: cargo build --locked --release --package esdb-rollout
-      - run: target/release/esdb-rollout rehearse
-      - run: mv target/release/esdb-rollout "$ARCH-apple-darwin"
+      - run: cargo build --locked --profile dist --package esdb-rollout
+      - run: target/dist/esdb-rollout rehearse
+      - run: mv target/dist/esdb-rollout "$ARCH-apple-darwin"
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: macos-${{ matrix.arch }}
