@@ -17,7 +17,7 @@ use regex_lite::Regex;
 use self::aws::AwsEnvironment;
 pub(crate) use self::programs::{Launcher, is_executable, lacks_interpreter};
 #[cfg(feature = "esdb")]
-pub(crate) use self::programs::{find_program, missing_interpreter};
+pub(crate) use self::programs::{find_program, missing_interpreter, shebang};
 pub(crate) use self::ssm::WithheldSecret;
 #[cfg(feature = "esdb")]
 pub(crate) use self::ssm::is_used_by as uses_ssm;

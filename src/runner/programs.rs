@@ -73,15 +73,19 @@ pub(crate) fn find_program(program: &str, path: &OsStr) -> Option<PathBuf> {
     std::env::split_paths(path).map(|directory| directory.join(program)).find(|file| is_executable_file(file))
 }
 
-/// The interpreter that a script's first line names, if this machine lacks it. `env` searches `path`.
-pub(crate) fn missing_interpreter(script: &Path, path: &OsStr) -> Option<String> {
+/// What follows `#!` in a script's first line. As for the kernel, a carriage return is part of that line.
+pub(crate) fn shebang(script: &Path) -> Option<String> {
     // The kernel reads no more than this.
     let mut start = Vec::new();
     File::open(script).ok()?.take(256).read_to_end(&mut start).ok()?;
     let start = String::from_utf8_lossy(start.strip_prefix(b"#!")?);
+    start.split('\n').next().map(str::to_owned)
+}
 
-    // A carriage return is part of the name, as it is for the kernel.
-    let mut words = start.split('\n').next()?.split([' ', '\t']).filter(|word| !word.is_empty());
+/// The interpreter that a script's first line names, if this machine lacks it. `env` searches `path`.
+pub(crate) fn missing_interpreter(script: &Path, path: &OsStr) -> Option<String> {
+    let shebang = shebang(script)?;
+    let mut words = shebang.split([' ', '\t']).filter(|word| !word.is_empty());
     let interpreter = words.next()?;
     if !is_executable_file(Path::new(interpreter)) {
         return Some(interpreter.to_owned());

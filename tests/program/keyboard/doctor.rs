@@ -27,6 +27,7 @@ fn checks_are_grouped_and_only_a_problem_takes_several_lines() {
         ("#!/missing/bash -e", "needs the interpreter \"/missing/bash\""),
         ("#!/usr/bin/env python0", "needs the interpreter \"python0\""),
         ("#!/usr/bin/env -S -u HOME sh", "3 checks failed"),
+        ("#!/bin/sh -e\r", "has Windows line endings"),
     ] {
         terminal.fixture.write("page.sh", format!("{first_line}\n"));
         let script = terminal.fixture.path("page.sh");

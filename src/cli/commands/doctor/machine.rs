@@ -9,8 +9,10 @@ use super::subject::Subject;
 use crate::config::notify::Way;
 use crate::config::{Config, LoginSource, text};
 use crate::esdb::Credentials;
-use crate::runner::{Launcher, find_program, missing_interpreter};
+use crate::runner::{Launcher, find_program, missing_interpreter, shebang};
 use crate::views::quoted;
+
+const USE_UNIX_LINE_ENDINGS: &str = "save the script with Unix line endings";
 
 /// Checks the commands and notification channels.
 pub(super) fn check(config: &Config) -> Findings {
@@ -54,7 +56,7 @@ fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
     {
         let detail = format!("{} needs the interpreter {interpreter:?}, which is missing", script.display());
         let fix = if interpreter.ends_with('\r') {
-            "save the script with Unix line endings"
+            USE_UNIX_LINE_ENDINGS
         } else {
             "install it, or correct the script's first line"
         };
@@ -62,6 +64,11 @@ fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
     }
 
     match found {
+        // The interpreter receives the carriage return with its option. Perl accepts that, but no shell does.
+        Some(found) if shebang(&found).is_some_and(|line| line.ends_with('\r')) => {
+            let detail = format!("{} has Windows line endings, with which a shell script fails", found.display());
+            findings.warn("program", detail, USE_UNIX_LINE_ENDINGS);
+        }
         Some(found) if found.is_relative() => {
             let detail = format!("{} is found only from this working directory", found.display());
             findings.warn("program", detail, "use an absolute path");
