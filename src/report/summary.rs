@@ -165,7 +165,11 @@ fn follow_up_actions(account: &UpdateStatus, state: &State, history: &History) -
             code { "aws ec2 delete-tags" (state.region_option()) " --resources " (instance) " --tags Key=esdb-rollout:update" }
         });
     }
-    if failure_steps.is_empty() {
+    if let Some(later) = account.done_by {
+        actions.push(html! {
+            "A later update has since done this work, so no retry is needed: " code { "esdb-rollout report " (later) }
+        });
+    } else if failure_steps.is_empty() {
         actions.extend(next_commands(end, progress, state));
     }
     actions

@@ -267,9 +267,7 @@ async fn update(
         let poll = cluster.get_fresh(nodes::MAX_WAIT).await;
         account = loaded.tracked.account_checked_by(&loaded.heard, poll.as_deref(), &*server.clock);
     }
-    if let Some(later) = done_by(&loaded.tracked, &*server.log, &*server.clock).await {
-        account.set_done_by(later);
-    }
+    account.set_done_by(done_by(&loaded.tracked, &*server.log, &*server.clock).await);
     Ok(Json(UpdateView::of(&loaded, account, &caller)))
 }
 
@@ -363,7 +361,8 @@ async fn report(
     let zone = zone(query)?;
     let loaded = server.update(id(path)?).await?;
 
-    let account = loaded.account(&*server.clock);
+    let mut account = loaded.account(&*server.clock);
+    account.set_done_by(done_by(&loaded.tracked, &*server.log, &*server.clock).await);
     let html = crate::report::render(&account, &loaded.tracked.history, server.clock.wall(), zone.as_ref());
     let name = format!("attachment; filename=\"update-{}.html\"", loaded.tracked.update);
     let headers = [(CONTENT_TYPE, HTML.to_owned()), (CONTENT_DISPOSITION, name)];

@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use clap::Args;
 use jiff::tz::TimeZone;
 
+use crate::app::done_by::done_by;
 use crate::app::failure::Failure;
 use crate::app::names::update_id;
 use crate::cli::failure::ignore_broken_pipe;
@@ -41,7 +42,10 @@ pub(crate) async fn execute(args: ReportArgs, polls: &ClusterPolls<'_>, log: &dy
 
     let observed = observe(log, clock, config, args.id).await?;
     let poll = polls.during(&observed.tracked).await;
-    let account = observed.tracked.account_with(&observed.heard, poll.as_ref(), clock);
+    let mut account = observed.tracked.account_with(&observed.heard, poll.as_ref(), clock);
+    if observed.is_led() {
+        account.set_done_by(done_by(&observed.tracked, log, clock).await);
+    }
     let html = render(&account, &observed.tracked.history, clock.wall(), Some(&TimeZone::system()));
     ignore_broken_pipe(print(&html))?;
 

@@ -265,9 +265,7 @@ impl Sources<'_> {
             ActiveFreezes::read(freeze_cluster, log, clock),
             scheduled_events(log, clock, events_cluster)
         );
-        if let Some(later) = later {
-            account.set_done_by(later);
-        }
+        account.set_done_by(later);
         Ok(Box::new(Shown { observed, account, freezes, scheduled }))
     }
 

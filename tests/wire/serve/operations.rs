@@ -570,6 +570,11 @@ async fn a_failed_command_advises_a_retry_until_a_later_update_has_done_its_work
         assert_eq!(status.get("doneBy").cloned(), is_done.then(|| json!(update.update)), "{number}");
         assert_eq!(status["failure"].to_string().contains("esdb-rollout retry"), !is_done, "{status}");
         assert!(status["failure"]["cause"].is_string(), "{status}");
+
+        let report = running.text("/api/updates/ID/report").await;
+        let (summary, _) = report.split_once("id=\"timeline\"").unwrap();
+        assert_eq!(summary.contains(&format!("esdb-rollout report {}", update.update)), is_done, "{summary}");
+        assert_eq!(summary.contains("esdb-rollout retry"), !is_done, "{summary}");
     }
     running.served.until("/api/clusters", |clusters| clusters["clusters"][0]["idle"] == true).await;
 }

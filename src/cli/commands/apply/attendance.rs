@@ -195,9 +195,7 @@ impl<'a> Attendance<'a> {
         if shows_status {
             let (mut status, more) =
                 Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await;
-            if let Some(later) = Box::pin(done_by(self.tracked(), log, clock)).await {
-                status.set_done_by(later);
-            }
+            status.set_done_by(Box::pin(done_by(self.tracked(), log, clock)).await);
             account = Some(status);
             notes = more;
         }

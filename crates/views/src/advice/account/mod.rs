@@ -166,10 +166,12 @@ impl UpdateStatus {
         self.only_needs_apply
     }
 
-    /// Records which later update has done this one's work. A retry would only repeat that, so none is advised.
-    pub fn set_done_by(&mut self, later: UpdateId) {
-        self.done_by = Some(later);
-        if let Some(failure) = &mut self.failure {
+    /// Records which later update has done this one's work, if any. A retry would only repeat it, so none is advised.
+    pub fn set_done_by(&mut self, later: Option<UpdateId>) {
+        self.done_by = later;
+        if later.is_some()
+            && let Some(failure) = &mut self.failure
+        {
             failure.drop_retry(self.progress.update);
         }
     }
