@@ -160,6 +160,13 @@ impl OwnHeartbeats {
     /// Reads the last heartbeat under this worker's name, and appends the next.
     async fn beat(&mut self) -> Result<(), WorkerError> {
         let started = self.now();
+        let last = match self.worker.log.read_last(&self.stream).await {
+            Ok(last) => last,
+            Err(error) => return self.failed(error.into(), started),
+        };
+        let predecessors = self.track_predecessors(last.as_ref())?;
+
+        // This follows a successful read, because a denial of all reads hides the restriction too.
         if self.lock_checked.is_none_or(|checked| started.since(checked) >= LOCK_CHECK_INTERVAL) {
             if let Err(error) = lock_if_restricted(&*self.worker.log, &self.stream).await {
                 return self.failed(error.into(), started);
@@ -167,15 +174,9 @@ impl OwnHeartbeats {
             self.lock_checked = Some(started);
         }
 
-        match self.worker.log.read_last(&self.stream).await {
-            Ok(last) => {
-                let predecessors = self.track_predecessors(last.as_ref())?;
-                self.append(last.as_ref(), &predecessors).await?;
-                if !self.is_limited {
-                    self.limit_stream().await;
-                }
-            }
-            Err(error) => self.failed(error.into(), started)?,
+        self.append(last.as_ref(), &predecessors).await?;
+        if !self.is_limited {
+            self.limit_stream().await;
         }
         Ok(())
     }

@@ -1,12 +1,12 @@
 //! Reservations in an event store with locks. The simulated ports have no users, so the tests play the other user.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::codec::access::{Method, Restriction, event_after, is_locked};
-use esdb_rollout_core::domain::ids::{ACCESS_STREAM, RESERVED_STREAM, StreamName, UpdateId};
+use esdb_rollout_core::domain::ids::{ACCESS_STREAM, RESERVED_STREAM, Revision, StreamName, UpdateId};
 use esdb_rollout_core::ports::{AppendError, Expected};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world, request};
@@ -178,4 +178,36 @@ async fn a_running_worker_locks_its_heartbeats_after_the_restriction() {
     restrict(&rig).await;
     sleep(MINUTE + Duration::from_secs(10)).await;
     assert!(has_lock().await);
+}
+
+/// A denial that ends just before the worker first reads its heartbeats.
+struct DeniesAtFirst {
+    has_ended: AtomicBool,
+}
+
+#[async_trait]
+impl Tap for DeniesAtFirst {
+    async fn before(&self, _: Kind, _: &str) -> usize {
+        0
+    }
+
+    async fn after(&self, _: usize) {}
+
+    fn denies(&self, _: Kind, stream: &str) -> bool {
+        if stream == "updateWorker-w1" {
+            self.has_ended.store(true, Ordering::SeqCst);
+        }
+        stream == ACCESS_STREAM && !self.has_ended.load(Ordering::SeqCst)
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_that_starts_as_a_denial_ends_locks_its_heartbeats_first() {
+    let rig = restricted().await;
+    let (_worker, _stop) = tapped(&rig, Arc::new(DeniesAtFirst { has_ended: AtomicBool::new(false) })).spawn(0);
+    sleep(Duration::from_secs(10)).await;
+
+    let first = async |stream: &str| rig.log.read(&stream.into(), Revision(0), 1).await.unwrap().remove(0);
+    let (metadata, heartbeat) = (first("$$updateWorker-w1").await, first("updateWorker-w1").await);
+    assert!(is_locked(&metadata.data) && metadata.position < heartbeat.position, "{metadata:?}");
 }
