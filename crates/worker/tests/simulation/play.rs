@@ -796,8 +796,8 @@ impl Play {
         let log = self.store.event_log();
         let under_way = self.under_way.clone();
         let is_request = new_events[0].event_type == "UpdateRequested";
-        let mut unreserved =
-            if is_request && self.scenario.is_restricted { UpdateId::from_stream(&stream) } else { None };
+        let is_restricted = self.scenario.is_restricted;
+        let mut unreserved = if is_request && is_restricted { UpdateId::from_stream(&stream) } else { None };
         tokio::spawn(async move {
             for _ in 0..2000 {
                 if let Some(update) = unreserved
@@ -807,6 +807,8 @@ impl Play {
                 }
                 if unreserved.is_none()
                     && let Ok(last) = log.read_last(&stream).await
+                    // A command must not overtake the request while that is being reserved.
+                    && (last.is_some() || is_request || !is_restricted)
                 {
                     let expected = Expected::after(last.map(|e| e.revision));
                     let is_outdated = after.is_some_and(|after| expected != Expected::Exact(after));
