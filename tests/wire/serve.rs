@@ -829,8 +829,6 @@ impl Tap for Reads {
     async fn before(&self, kind: Kind, _to: &str) -> usize {
         self.0.fetch_add(usize::from(kind == Kind::Read), Ordering::Relaxed)
     }
-
-    async fn after(&self, _number: usize) {}
 }
 
 /// Writes `count` completed updates directly to the event store.
@@ -916,8 +914,6 @@ impl Tap for SlowReads {
         }
         0
     }
-
-    async fn after(&self, _number: usize) {}
 }
 
 /// Read one at a time, 31 updates at 100 ms each would take twice as long as the response waits.

@@ -121,8 +121,6 @@ impl Tap for Distant {
         tokio::time::sleep(Duration::from_secs(1)).await;
         0
     }
-
-    async fn after(&self, _: usize) {}
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -37,8 +37,6 @@ impl Tap for Network {
         0
     }
 
-    async fn after(&self, _: usize) {}
-
     fn connect_time(&self) -> Option<Duration> {
         // It is known only once a connection has had the time to open.
         let connect_time = 2 * self.round_trip;

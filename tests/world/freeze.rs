@@ -124,12 +124,6 @@ struct Unreadable(&'static str);
 
 #[async_trait]
 impl Tap for Unreadable {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _: usize) {}
-
     fn denies(&self, kind: Kind, stream: &str) -> bool {
         kind == Kind::Read && stream.starts_with(self.0)
     }

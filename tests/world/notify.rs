@@ -220,8 +220,6 @@ impl Tap for CrashPoint {
         }
         0
     }
-
-    async fn after(&self, _number: usize) {}
 }
 
 /// A channel that gets every kind of message about every cluster.
@@ -926,8 +924,6 @@ impl Tap for Counted {
     async fn before(&self, _kind: Kind, _to: &str) -> usize {
         self.0.fetch_add(1, Ordering::SeqCst)
     }
-
-    async fn after(&self, _number: usize) {}
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -15,10 +15,12 @@ use super::Rig;
 /// An interceptor that observes calls and injects failures.
 #[async_trait]
 pub trait Tap: Send + Sync {
-    /// Runs before a call is sent. `to` is the stream, node or instance. The result is passed to [`Self::after`].
-    async fn before(&self, kind: Kind, to: &str) -> usize;
+    /// Runs before a call is sent. `_to` is the stream, node or instance. The result is passed to [`Self::after`].
+    async fn before(&self, _kind: Kind, _to: &str) -> usize {
+        0
+    }
     /// Runs after the response arrives.
-    async fn after(&self, number: usize);
+    async fn after(&self, _number: usize) {}
     /// Whether reads of a stream return nothing, as they can on a former leader that has not received the latest
     /// writes.
     fn hides(&self, _stream: &str) -> bool {

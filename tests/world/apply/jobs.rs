@@ -30,8 +30,6 @@ impl Tap for SlowRead {
         }
         0
     }
-
-    async fn after(&self, _: usize) {}
 }
 
 impl Fixture {

@@ -81,8 +81,6 @@ impl Tap for Delays {
         }
         0
     }
-
-    async fn after(&self, _: usize) {}
 }
 
 /// Fails the calls to the event store that time out or are denied.
@@ -90,12 +88,6 @@ struct Errors(Link);
 
 #[async_trait]
 impl Tap for Errors {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _: usize) {}
-
     fn is_away(&self, _: &str) -> bool {
         self.0.faults().store_hangs
     }

@@ -12,7 +12,7 @@ use esdb_rollout_core::event::Operation;
 use esdb_rollout_core::event::*;
 use esdb_rollout_core::lifecycle::state::{End, State};
 use esdb_rollout_core::ports::Clock;
-use esdb_rollout_rig::tap::{Kind, Tap, tapped};
+use esdb_rollout_rig::tap::{Tap, tapped};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::progress::Progress;
@@ -112,12 +112,6 @@ struct HiddenProcesses;
 
 #[async_trait]
 impl Tap for HiddenProcesses {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _: usize) {}
-
     fn hides_processes(&self) -> bool {
         true
     }

@@ -695,8 +695,6 @@ impl Tap for Withheld {
         0
     }
 
-    async fn after(&self, _: usize) {}
-
     fn is_away(&self, stream: &str) -> bool {
         stream != "$all" && self.withholds(stream)
     }

@@ -35,8 +35,6 @@ impl Tap for Counted {
         *self.0.lock().unwrap().entry((kind, stream_prefix)).or_default() += 1;
         0
     }
-
-    async fn after(&self, _number: usize) {}
 }
 
 /// Calls per minute.

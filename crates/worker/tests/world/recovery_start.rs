@@ -269,12 +269,6 @@ struct LeaderUnreachable(AtomicBool);
 
 #[async_trait]
 impl Tap for LeaderUnreachable {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _: usize) {}
-
     fn has_no_way_to_the_leader(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }

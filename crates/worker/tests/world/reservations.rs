@@ -53,8 +53,6 @@ impl Tap for Stalls {
         }
         0
     }
-
-    async fn after(&self, _: usize) {}
 }
 
 fn stalling(rig: &Rig, before_append: usize) -> Rig {
@@ -138,12 +136,6 @@ struct Denies(StreamName, Kind);
 
 #[async_trait]
 impl Tap for Denies {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _: usize) {}
-
     fn denies(&self, kind: Kind, stream: &str) -> bool {
         stream == self.0.as_str() && kind == self.1
     }
@@ -187,12 +179,6 @@ struct DeniesAtFirst {
 
 #[async_trait]
 impl Tap for DeniesAtFirst {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _: usize) {}
-
     fn denies(&self, _: Kind, stream: &str) -> bool {
         if stream == "updateWorker-w1" {
             self.has_ended.store(true, Ordering::SeqCst);
@@ -208,6 +194,8 @@ async fn a_worker_that_starts_as_a_denial_ends_locks_its_heartbeats_first() {
     sleep(Duration::from_secs(10)).await;
 
     let first = async |stream: &str| rig.log.read(&stream.into(), Revision(0), 1).await.unwrap().remove(0);
-    let (metadata, heartbeat) = (first("$$updateWorker-w1").await, first("updateWorker-w1").await);
-    assert!(is_locked(&metadata.data) && metadata.position < heartbeat.position, "{metadata:?}");
+    let metadata = first("$$updateWorker-w1").await;
+    let heartbeat = first("updateWorker-w1").await;
+    assert!(is_locked(&metadata.data), "{metadata:?}");
+    assert!(metadata.position < heartbeat.position, "{metadata:?} follows {heartbeat:?}");
 }

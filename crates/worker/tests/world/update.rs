@@ -333,12 +333,6 @@ struct Behind {
 
 #[async_trait]
 impl Tap for Behind {
-    async fn before(&self, _kind: Kind, _to: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _number: usize) {}
-
     fn hides(&self, stream: &str) -> bool {
         if !stream.starts_with("clusterUpdate-") {
             return false;
@@ -370,12 +364,6 @@ pub struct Denies {
 
 #[async_trait]
 impl Tap for Denies {
-    async fn before(&self, _kind: Kind, _to: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _number: usize) {}
-
     fn denies(&self, kind: Kind, stream: &str) -> bool {
         let on = self.on.load(Ordering::SeqCst) && self.clock.now().0 < self.until;
         on && self.calls.iter().any(|(k, prefix)| *k == kind && stream.starts_with(prefix))

@@ -723,8 +723,6 @@ impl Tap for Ec2Outage {
         }
         0
     }
-
-    async fn after(&self, _: usize) {}
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

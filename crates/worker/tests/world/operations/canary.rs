@@ -285,10 +285,6 @@ struct ProbeConnects(AtomicBool);
 
 #[async_trait]
 impl Tap for ProbeConnects {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-    async fn after(&self, _: usize) {}
     fn denies(&self, _: Kind, stream: &str) -> bool {
         stream.starts_with("probeWrites-") && !self.0.load(Ordering::SeqCst)
     }
@@ -357,7 +353,6 @@ impl Tap for SlowProbe {
         }
         0
     }
-    async fn after(&self, _: usize) {}
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

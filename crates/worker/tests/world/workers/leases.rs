@@ -80,10 +80,6 @@ struct RunsOn(InstanceId);
 
 #[async_trait]
 impl Tap for RunsOn {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-    async fn after(&self, _: usize) {}
     fn own_instance(&self) -> Option<&InstanceId> {
         Some(&self.0)
     }
@@ -262,8 +258,6 @@ impl Tap for StopsDuringCall {
         }
         number
     }
-
-    async fn after(&self, _number: usize) {}
 }
 
 /// Tries each call from the worker's start to its request for the lease.

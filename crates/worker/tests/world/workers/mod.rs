@@ -240,7 +240,6 @@ impl Tap for StoreFaults {
     async fn before(&self, kind: Kind, _: &str) -> usize {
         self.appends.fetch_add(usize::from(kind == Kind::Append), Ordering::Relaxed)
     }
-    async fn after(&self, _: usize) {}
     fn hides(&self, stream: &str) -> bool {
         has_prefix(&self.hidden, stream)
     }
