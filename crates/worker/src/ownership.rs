@@ -1,18 +1,19 @@
 //! Checks that an update belongs to this process's cluster, and not to the original of a restored copy. That precedes a
 //! takeover, and a command of `apply` to an update that it does not run.
 //!
-//! A takeover may be needed to start a stopped node. So it waits five seconds at most, and proceeds after any error,
-//! unless an earlier check has found another cluster.
+//! A takeover may be needed to start a stopped node. So it waits five seconds at most, and proceeds if the owner is
+//! unknown, unless an earlier check has found another cluster.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
 
+use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, ClusterName, InstanceId, UpdateId};
 use crate::domain::membership::Membership;
 use crate::domain::time::Moment;
 use crate::event::UpdatePlanned;
-use crate::lease::is_of_another_cluster;
+use crate::lease::Owner;
 use crate::lifecycle::state::State;
 use crate::ports::Clock;
 use crate::survey::{first_gossip, read_membership, survey_instances};
@@ -28,12 +29,6 @@ pub(crate) struct Ownership {
     checked_at: Option<Moment>,
     /// The message for an operator, if the update belongs to another cluster.
     other_cluster: Option<String>,
-}
-
-enum Owner {
-    ThisCluster,
-    /// This cluster's responding members run on these instances instead.
-    AnotherCluster(Vec<InstanceId>),
 }
 
 impl Ownership {
@@ -57,6 +52,7 @@ impl Ownership {
             Ok(Ok(Owner::AnotherCluster(own))) => {
                 self.other_cluster = Some(describe(update, &request.cluster, &planned, &own));
             }
+            Ok(Ok(Owner::Unknown)) => tracing::info!("too few members respond to tell whose update this is"),
             Ok(Err(error)) => tracing::info!(error, "cannot check that the update belongs to this cluster"),
             Err(_) => tracing::info!("the check that the update belongs to this cluster has timed out"),
         }
@@ -87,12 +83,12 @@ async fn owner(cluster: &ClusterHandle, planned: &[InstanceId]) -> Result<Owner,
     }
 
     let (membership, unresponsive) = read_membership(&*cluster.admin, &cluster.seeds).await;
-    let addresses = membership.members().map(|member| &member.address);
-    let responding = addresses.filter(|address| !unresponsive.contains_key(address)).collect();
-    let own = instances_of(cluster, &membership, responding).await?;
+    let responding = || membership.members().filter(|member| !unresponsive.contains_key(&member.address));
+    let has_leader = responding().any(|member| member.state == NodeState::Leader);
+    let own = instances_of(cluster, &membership, responding().map(|member| &member.address).collect()).await?;
 
     let described = cluster.fleet.describe(planned).await.map_err(|error| error.to_string())?;
-    Ok(if is_of_another_cluster(&own, &described) { Owner::AnotherCluster(own) } else { Owner::ThisCluster })
+    Ok(Owner::of(own, has_leader, &described))
 }
 
 /// The instance of the first seed that responds.

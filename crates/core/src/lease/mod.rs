@@ -11,7 +11,7 @@ mod other_cluster;
 use std::time::Duration;
 
 pub use incarnations::Elders;
-pub use other_cluster::is_of_another_cluster;
+pub use other_cluster::Owner;
 
 use crate::domain::ids::{Incarnation, Revision};
 use crate::domain::time::Moment;

@@ -4,12 +4,28 @@
 use crate::domain::ids::InstanceId;
 use crate::domain::instance::{Instance, InstanceState};
 
-/// Whether an update belongs to other machines than the worker's cluster. `own` are the instances of all members that
-/// respond to the worker, and `planned` is EC2's description of the plan's instances.
-///
-/// If none of those runs, the cluster may have been rebuilt. Its worker must then take over, in order to end the update.
-pub fn is_of_another_cluster(own: &[InstanceId], planned: &[Instance]) -> bool {
-    let shares_an_instance = planned.iter().any(|instance| own.contains(&instance.id));
-    let is_running = planned.iter().any(|instance| instance.state == InstanceState::Running);
-    !own.is_empty() && !shares_an_instance && is_running
+/// The cluster that an update belongs to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Owner {
+    ThisCluster,
+    /// This cluster's responding members run on these instances instead.
+    AnotherCluster(Vec<InstanceId>),
+    Unknown,
+}
+
+impl Owner {
+    /// `own` are the instances of all members that respond to the worker, and `has_leader` is whether one of them leads.
+    /// `planned` is EC2's description of the plan's instances.
+    pub fn of(own: Vec<InstanceId>, has_leader: bool, planned: &[Instance]) -> Self {
+        let shares_an_instance = planned.iter().any(|instance| own.contains(&instance.id));
+        // The worker of a rebuilt cluster must take over, in order to end the update.
+        let is_rebuilt = planned.iter().all(|instance| instance.state.is_gone());
+        if shares_an_instance || is_rebuilt {
+            return Self::ThisCluster;
+        }
+
+        // A cluster without a leader may be waiting for one of the stopped instances.
+        let is_running = planned.iter().any(|instance| instance.state == InstanceState::Running);
+        if !own.is_empty() && (is_running || has_leader) { Self::AnotherCluster(own) } else { Self::Unknown }
+    }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use esdb_rollout_core::codec::put_members;
 use esdb_rollout_core::domain::ids::{Address, ClusterName, InstanceId, UpdateId};
-use esdb_rollout_core::domain::instance::Instance;
-use esdb_rollout_core::event::{Gate, UpdateRequested};
+use esdb_rollout_core::domain::instance::{Instance, InstanceState};
+use esdb_rollout_core::event::{CancelRequested, Gate, UpdateRequested};
 use esdb_rollout_core::ports::wrapper::FleetWrapper;
 use esdb_rollout_core::ports::{Expected, Fleet, FleetError, NewEvent, Wanted};
 use esdb_rollout_rig::{Rig, quick_world, request};
@@ -134,29 +134,63 @@ async fn copy_of(original: &Rig, search: Search) -> Rig {
     Rig { update: original.update, fleet, ..copy }
 }
 
+fn set_instance_states(rig: &Rig, state: InstanceState) {
+    rig.world.with(|w| (0..w.node_count()).for_each(|n| w.follow_instance(n, &Instance { state, ..w.described(n) })));
+}
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_worker_of_a_copy_takes_no_lease_unless_the_original_is_gone_or_it_cannot_tell() {
     let table = [
-        (Search::Responds, true, false),
-        (Search::Responds, false, true),
-        (Search::Fails, true, true),
-        (Search::Hangs, true, true),
+        (Search::Responds, InstanceState::Running, false),
+        (Search::Responds, InstanceState::Pending, false),
+        (Search::Responds, InstanceState::Stopping, false),
+        (Search::Responds, InstanceState::Stopped, false),
+        (Search::Responds, InstanceState::Terminated, true),
+        (Search::Fails, InstanceState::Running, true),
+        (Search::Hangs, InstanceState::Running, true),
     ];
 
-    for (search, original_runs, takes_over) in table {
+    for (search, state, takes_over) in table {
         let original = at_a_gate().await;
         let copy = copy_of(&original, search).await;
-        if !original_runs {
-            original.world.with(|w| (0..4).for_each(|n| _ = w.stop_instances(&[w.instance_of(n).clone()]).unwrap()));
-        }
+        set_instance_states(&original, state);
 
         let (_worker, _stop) = copy.spawn(1);
         sleep(Duration::from_secs(if takes_over { 60 } else { 600 })).await;
         let stream = copy.read().await;
-        assert_eq!(stream.count("WorkerAssigned") > 1, takes_over, "{search:?}, {original_runs}: {stream}");
+        assert_eq!(stream.count("WorkerAssigned") > 1, takes_over, "{search:?}, {state}: {stream}");
         original.world.stop();
         copy.world.stop();
     }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_cancel_ends_the_update_in_a_copy_once_the_stopped_original_is_terminated() {
+    let original = at_a_gate().await;
+    let copy = copy_of(&original, Search::Responds).await;
+    set_instance_states(&original, InstanceState::Stopped);
+    copy.append(CancelRequested::default().into(), 2).await;
+
+    let (_worker, _stop) = copy.spawn(1);
+    sleep(Duration::from_secs(120)).await;
+    assert_eq!(copy.read().await.count("WorkerAssigned"), 1);
+
+    set_instance_states(&original, InstanceState::Terminated);
+    copy.until_end(Duration::from_secs(120)).await.assert_verdict("cancelled");
+}
+
+/// The cluster may need one of the stopped instances for its quorum. Its event store is a separate one.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_takes_over_if_only_a_replacement_responds_and_the_planned_instances_are_stopped() {
+    let store = at_a_gate().await;
+    let cluster = Rig::new(quick_world(3));
+    set_instance_states(&cluster, InstanceState::Stopped);
+    cluster.world.with(|w| w.replace_instance(0));
+
+    let rig = Rig { log: store.log.clone(), update: store.update, ..cluster };
+    let (_worker, _stop) = rig.spawn(1);
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(rig.read().await.count("WorkerAssigned"), 2);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
