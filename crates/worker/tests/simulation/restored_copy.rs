@@ -15,7 +15,7 @@ use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, Revision, StreamName, WorkerName};
-use esdb_rollout_core::domain::instance::{Instance, InstanceState};
+use esdb_rollout_core::domain::instance::Instance;
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_core::lifecycle::observed::Policy;
@@ -38,8 +38,11 @@ use crate::scenario::{Act, Command, Scenario};
 
 const VOTERS: usize = 3;
 
+/// How long a stopped original stays so. The copy's worker sees the lease expire meanwhile.
+const STOPPED_FOR: Duration = Duration::from_secs(100);
+
 /// Adds a copy to some later seeds, or with `ESDB_ROLLOUT_COPY` to all with three or more voters. In half of them, the
-/// copy's operator also sends a request to the original's event store.
+/// copy's operator also sends a request to the original's event store. In some, the original is stopped at the restore.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "restored copy");
     let is_drawn = (r.percent(8) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_COPY").is_some();
@@ -47,11 +50,22 @@ pub fn draw(s: &mut Scenario) {
         return;
     }
 
-    s.acts.push((r.millis(0, 60_000), Act::RestoreCopy));
+    let restored_at = r.millis(0, 60_000);
+    s.acts.push((restored_at, Act::RestoreCopy));
     if r.percent(50) && s.applies == 0 && s.on_call_after.is_none() && s.undo.is_none() {
         s.acts.push((r.millis(0, 60_000), Act::Command(Command::SupersedeForTheCopy)));
     }
+    if r.percent(30) {
+        let outage = stop_of_the_original(s);
+        s.acts.extend(outage.map(|(after, act)| (restored_at + after, act)));
+    }
     s.acts.sort_by_key(|(at, _)| *at);
+}
+
+/// An operator stops every instance of the original, and starts them again later. Each act has its delay.
+pub fn stop_of_the_original(s: &Scenario) -> impl Iterator<Item = (Duration, Act)> + use<> {
+    let nodes = 0..s.world.voters + s.world.replicas;
+    nodes.flat_map(|n| [(Duration::ZERO, Act::OperatorStops(n)), (STOPPED_FOR, Act::OperatorStarts(n))])
 }
 
 pub fn addresses() -> Vec<Address> {
@@ -129,10 +143,10 @@ async fn restore(original: &SimWorld, copy: &dyn EventLog) {
     }
 }
 
-/// Reports a call that would change the original. Once none of its instances runs, a copy may be its replacement.
+/// Reports a call that would change the original. Once all its instances are terminated, a copy is its replacement.
 fn report(shared: &Shared, call: &str, target: &str) {
     shared.observe(|checker, world| {
-        if (0..world.node_count()).any(|n| world.instance_state(n) == InstanceState::Running) {
+        if (0..world.node_count()).any(|n| !world.instance_state(n).is_gone()) {
             checker.violation("copy", world.now(), format!("the copy's worker calls {call} on {target}"));
         }
     });

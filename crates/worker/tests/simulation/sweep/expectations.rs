@@ -52,6 +52,8 @@ impl Case {
             self.check_misleading_replica(fault, played)
         } else if setup.reverted {
             self.check_reverted_replica(played)
+        } else if setup.stopped {
+            self.check_stopped_cluster(played)
         } else if setup.starting {
             self.check_starting_voter(played)
         } else if self.must_fail_its_canary(played) {
@@ -197,6 +199,19 @@ impl Case {
         ensure(played.trace.contains(event), played, event)
     }
 
+    /// Without an event store, the current node is started with the type that it has. That fails its resize or rollback.
+    fn check_stopped_cluster(&self, played: &Played) -> Checked {
+        let has_failed = match played.verdict.as_str() {
+            "UpdateFailed storeLost" => self.crash.is_some(),
+            "UpdateFailed rollBackFailed" => self.crash.is_some() && self.command() == Some(Command::Rollback),
+            _ => false,
+        };
+        if !has_failed {
+            self.check_end(played)?;
+        }
+        self.check_stops(played)
+    }
+
     fn check_misleading_replica(&self, fault: Misleading, played: &Played) -> Checked {
         let (code, verdict, stops) = match fault {
             Misleading::Unreachable => ("code=nodeNotReached", "UpdateCompleted", 0),
@@ -301,7 +316,8 @@ impl Case {
 
         for (n, stops) in played.stops.iter().enumerate() {
             let by_the_fault = u32::from(n == REPLICA && self.setup.replica == Some(Damage::NeverStarts));
-            let most = by_the_update + by_the_fault;
+            let by_the_operator = u32::from(self.setup.stopped);
+            let most = by_the_update + by_the_fault + by_the_operator;
             ensure((least..=most).contains(stops), played, &format!("{least} to {most} stops of node {n}"))?;
         }
         Ok(())

@@ -16,7 +16,7 @@ use crate::scavenges::Ending;
 use crate::scenario::{Act, Command, Cue, Scenario};
 use crate::undo::Undo;
 use crate::workloads::Workloads;
-use crate::{apply, canary, denied_peers, preconditions, rare, reverted, shapes, sleeps};
+use crate::{apply, canary, denied_peers, preconditions, rare, restored_copy, reverted, shapes, sleeps};
 
 /// An update must end within this time without operator help.
 const ENDS_WITHIN: Duration = Duration::from_secs(40 * 60);
@@ -54,7 +54,7 @@ impl Case {
 
         s.planned = self.crash;
         s.steered = true;
-        s.checks_progress = !self.setup.starting && !self.setup.reverted;
+        s.checks_progress = !self.setup.starting && !self.setup.reverted && !self.setup.stopped;
         s
     }
 
@@ -160,6 +160,12 @@ impl Setup {
         if self.copied {
             s.cued.push((Cue::Crash, Duration::ZERO, Act::RestoreCopy));
             s.cued.push(after_second_node(0, Act::Command(Command::SupersedeForTheCopy)));
+        }
+
+        if self.stopped {
+            let outage = restored_copy::stop_of_the_original(s);
+            s.cued.extend(outage.map(|(after, act)| (Cue::Crash, after, act)));
+            s.operator = Some(PROMPT_OPERATOR);
         }
 
         if self.forgotten {

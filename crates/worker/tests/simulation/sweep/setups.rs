@@ -103,6 +103,8 @@ pub struct Setup {
     pub denies_peers: Option<PeerDenial>,
     /// Whether a copy is restored at the crash, and its operator tries to supersede the update.
     pub copied: bool,
+    /// Whether an operator stops all instances at the crash, and starts them again later.
+    pub stopped: bool,
     /// Whether the event store uses locks, an intruder tries to take part, and another client uses the offer.
     pub restricted: bool,
     /// Whether the second node is terminated after its stop, EC2 forgets it at once, and an operator cancels.
@@ -180,6 +182,7 @@ impl Setup {
             canary,
             denies_peers,
             copied,
+            stopped,
             restricted,
             forgotten,
         } = *self;
@@ -207,6 +210,7 @@ impl Setup {
             (sleeps, "+sleeps"),
             (steps, "+steps"),
             (copied, "+copied"),
+            (stopped, "+stopped"),
             (restricted, "+restricted"),
             (forgotten, "+forgotten"),
         ];
@@ -362,6 +366,7 @@ fn rare_setups() -> Vec<Setup> {
         Setup { denies_peers: Some(PeerDenial::Repaired), canary, ..resize },
         Setup { denies_peers: Some(PeerDenial::Retried), operation: Operation::Upgrade, apply, ..resize },
         Setup { copied: true, ..resize },
+        Setup { copied: true, stopped: true, ..resize },
         Setup { operation: Operation::NoRestart, ..resize },
         Setup { restricted: true, probe: true, ..resize },
         Setup { restricted: true, apply, ..resize },
