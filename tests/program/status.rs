@@ -262,6 +262,8 @@ fn a_list_of_steps_concerns_one_update() {
     let shown = fixture.output_of(&["status", status["update"].as_str().unwrap()]);
     let (of_the_other, of_the_patch) = shown.split_once("For this update, once update ").expect(&shown);
     assert!(of_the_other.contains("esdb-rollout approve") && !of_the_other.contains("rollout retry"), "{shown}");
+    let (other, _) = of_the_patch.split_once(' ').unwrap();
+    assert!(of_the_other.contains(&format!("For update {other}:\nNext: ")), "{shown}");
     assert!(of_the_patch.contains("Next: ") && of_the_patch.contains("esdb-rollout retry"), "{shown}");
 }
 

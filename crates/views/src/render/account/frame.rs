@@ -159,6 +159,7 @@ impl UpdateStatus {
         {
             screen.push(format!("Next: {remedy}"));
         }
+        screen.push_all(self.failure.as_ref().and_then(|failure| failure.heading_before(self.steps_of_another)));
         screen.push_all(self.step_lines());
         if let Some(failure) = &self.failure {
             screen.push_all(failure.lines_after(&self.status.steps, self.steps_of_another));
