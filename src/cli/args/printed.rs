@@ -54,7 +54,7 @@ prop_compose! {
         (dwell, timeout) in (of(seconds(0.0)), of(seconds(60.0))),
         on_failure in of(select(vec!["rollBackNode", "rollBackAll", "hold"])),
         on_silent_node in of(select(vec!["hold", "reboot"])),
-        (accepts_downtime, why) in (of(Just(true)), of(select(vec!["Ann's sale: $5", "-x"]))),
+        (accepts_downtime, why) in (of(Just(true)), of(select(vec!["Ann's sale: $5", "-x", "see `df`"]))),
         probe in of(of(seconds(0.25))),
     ) -> UpdateRequested {
         let options = json!({

@@ -53,8 +53,7 @@ impl UpdateRequested {
         line.switch("probe", probe.is_some() && max_write_gap.is_none() && canary.is_none());
         line.option("max-write-gap", max_write_gap.map(duration_value));
         line.option("canary", canary.map(|canary| duration_value(canary.seconds)));
-        // A backtick would end the command in a remedy.
-        line.option("why", why.as_ref().map(|why| why.replace('`', "'")));
+        line.option("why", why.as_ref());
         line.0
     }
 }
