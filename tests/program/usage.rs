@@ -67,6 +67,7 @@ fn the_long_help_starts_with_the_examples_and_the_common_options() {
     let parts = ["\nExamples:", "\nUsage:", " --target-type <", "-y, --yes", " --gates <", " --throttle <"];
     assert!(parts.map(|part| help.find(part).unwrap()).is_sorted(), "{help}");
     assert!(fixture.run_ok(&["watch", "--help"]).lines().next().unwrap().contains("gate"));
+    assert!(fixture.run_ok(&["grant", "--help"]).contains("$settings"));
 }
 
 #[test]

@@ -30,7 +30,7 @@ use crate::worker::restriction_if_readable;
 Adds the user wherever the event store denies it a permission that updates need, and keeps all existing entries. It
 requires admin credentials (--credentials-file) for this command only.
 
-Unlike `init --worker-user`, this command also changes the default ACL in $config. Every update has a new stream, and
+Unlike `init --worker-user`, this command also changes the default ACL in $settings. Every update has a new stream, and
 ACLs have no patterns. If the default ACL denies the user, it is therefore allowed to read and write every ordinary
 stream without its own ACL, including the streams of applications and their metadata. To avoid that, use a separate
 event store or stream policies.
