@@ -69,7 +69,8 @@ fn describe(update: UpdateId, cluster: &ClusterName, planned: &[InstanceId], own
     let list = |ids: &[InstanceId]| ids.iter().map(InstanceId::as_str).collect::<Vec<_>>().join(", ");
     format!(
         "update {update} belongs to another cluster: it changes {}, but the configured seeds lead to {}; if this is a \
-         restored copy, rename the cluster {cluster} in its configuration",
+         restored copy, rename the cluster {cluster} in its configuration; to keep the name, see \
+         docs/how-to/back-up.md",
         list(planned),
         list(own)
     )
