@@ -84,9 +84,10 @@ async fn owner(cluster: &ClusterHandle, planned: &[InstanceId]) -> Result<Owner,
     }
 
     let (membership, unresponsive) = read_membership(&*cluster.admin, &cluster.seeds).await;
-    let responding = || membership.members().filter(|member| !unresponsive.contains_key(&member.address));
-    let has_leader = responding().any(|member| member.state == NodeState::Leader);
-    let own = instances_of(cluster, &membership, responding().map(|member| &member.address).collect()).await?;
+    let responding = Vec::from_iter(membership.members().filter(|member| !unresponsive.contains_key(&member.address)));
+    let has_leader = responding.iter().any(|member| member.state == NodeState::Leader);
+    let addresses = responding.iter().map(|member| &member.address).collect();
+    let own = instances_of(cluster, &membership, addresses).await?;
 
     let described = cluster.fleet.describe(planned).await.map_err(|error| error.to_string())?;
     Ok(Owner::of(own, has_leader, &described))

@@ -24,8 +24,15 @@ impl Owner {
             return Self::ThisCluster;
         }
 
+        if own.is_empty() {
+            return Self::Unknown;
+        }
+
         // A cluster without a leader may be waiting for one of the stopped instances.
         let is_running = planned.iter().any(|instance| instance.state == InstanceState::Running);
-        if !own.is_empty() && (is_running || has_leader) { Self::AnotherCluster(own) } else { Self::Unknown }
+        if !is_running && !has_leader {
+            return Self::Unknown;
+        }
+        Self::AnotherCluster(own)
     }
 }

@@ -29,11 +29,6 @@ impl FailureSummary {
         Some(format!("failed: {}: {}", self.code, self.remedy.as_ref()?))
     }
 
-    /// The heading of an `other` update's steps, if this one's follow them.
-    pub(super) fn heading_before(&self, other: Option<UpdateId>) -> Option<String> {
-        other.filter(|_| !self.steps.is_empty()).map(|other| format!("For update {other}:"))
-    }
-
     /// The lines of its steps, labelled to follow those of `earlier`. If those are an `other` update's, they are a list
     /// of their own.
     pub(super) fn lines_after(&self, earlier: &[Step], other: Option<UpdateId>) -> Vec<String> {

@@ -90,6 +90,16 @@ impl UpdateStatus {
         lines
     }
 
+    /// The heading of another update's steps, if those of this one's failure follow them.
+    pub(super) fn heading_of_other_steps(&self) -> Option<String> {
+        let other = self.steps_of_another?;
+        let failure = self.failure.as_ref()?;
+        if failure.steps.is_empty() {
+            return None;
+        }
+        Some(format!("For update {other}:"))
+    }
+
     fn cause_slot(&self, progress: &Progress) -> Screen {
         let mut screen = self.cause(Form::Short);
         screen.push_all(progress.rejection_lines());
@@ -159,7 +169,7 @@ impl UpdateStatus {
         {
             screen.push(format!("Next: {remedy}"));
         }
-        screen.push_all(self.failure.as_ref().and_then(|failure| failure.heading_before(self.steps_of_another)));
+        screen.push_all(self.heading_of_other_steps());
         screen.push_all(self.step_lines());
         if let Some(failure) = &self.failure {
             screen.push_all(failure.lines_after(&self.status.steps, self.steps_of_another));

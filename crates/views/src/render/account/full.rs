@@ -20,7 +20,7 @@ impl UpdateStatus {
         let mut screen = Screen::default();
 
         screen.append(self.present());
-        screen.push_all(self.failure.as_ref().and_then(|failure| failure.heading_before(self.steps_of_another)));
+        screen.push_all(self.heading_of_other_steps());
         screen.push_all(steps::lines(&status.steps));
         screen.push_all(self.if_killed.clone());
         if status.headline.is_some() || !status.steps.is_empty() {
