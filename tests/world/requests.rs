@@ -181,6 +181,11 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         assert_eq!(failure.exit(), Exit::Usage, "{document} {options}: {failure}");
         assert!(failure.to_string().contains(error), "{document} {options}: {failure}");
     }
+
+    let line = ["--strategy", "restart", "--canary", "2m"];
+    let failure = crate::commands::start(&line, &config(), &*rig.log, &*rig.clock).await.unwrap_err();
+    assert_eq!(failure.exit(), Exit::Usage, "{failure}");
+    assert_eq!(failure.to_string(), "`canary` applies only to a resize, not to a restart; omit it");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

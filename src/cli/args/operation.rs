@@ -136,7 +136,9 @@ impl OperationArgs {
         if request.from.is_some() {
             return Ok(());
         }
-        let spec = self.spec(request.strategy.as_ref(), Spec::default());
+        // A restart has the options of a resize, except `--canary`, which `Self::request` refuses.
+        let task = request.strategy.as_ref().filter(|operation| !operation.stops_the_instance());
+        let spec = self.spec(task, Spec::default());
         spec.map(drop).map_err(|text| clap::Error::raw(ErrorKind::ArgumentConflict, text))
     }
 
