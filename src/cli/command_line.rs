@@ -251,4 +251,19 @@ mod tests {
             assert!(read(other).is_err(), "{other:?}");
         }
     }
+
+    /// clap waives `requires` if another option conflicts with the required one.
+    #[test]
+    fn an_option_is_not_ignored_beside_another_operation() {
+        let error = |line: &str| CommandLine::read_from(line.split(' ')).expect_err(line).to_string();
+        for operation in ["--target-type t", "--strategy restart", "--strategy reboot", "--hold-capacity"] {
+            for option in ["--expect-version 24.10", "--argument a=1"] {
+                let error = error(&format!("x start {operation} {option}"));
+                assert!(error.contains("apply only to --run"), "{error}");
+            }
+        }
+
+        #[cfg(feature = "esdb")]
+        assert!(error("x policy --assume-roles --account 123456789012").contains("cannot be used with '--account"));
+    }
 }

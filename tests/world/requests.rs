@@ -165,6 +165,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
     for (document, options, error) in [
         (reboot.clone(), "--hold-capacity", "no capacity to reserve"),
         (reboot, "--throttle 5", "add --strategy scavenge"),
+        (command.clone(), "--strategy restart --expect-version 24.10", "apply only to --run"),
         (json!({ "strategy": "Ec2InstanceReboot" }), "--threshold=-1", "add --strategy scavenge"),
         (json!({ "strategy": "Scavenge", "scavenge": { "threads": 2 } }), "--throttle 5", "cannot be throttled"),
         (json!({ "strategy": "Scavenge", "scavenge": { "threshold": -1 } }), "", "set `allChunks` to true"),

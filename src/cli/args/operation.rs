@@ -17,6 +17,8 @@ use crate::event::{CanarySpec, Operation, ProbeSpec, Run, Spec};
 
 const SCAVENGE_OPTIONS: &str =
     "--throttle, --threshold and --threads apply only to a scavenge; add --strategy scavenge, or omit them";
+const RUN_OPTIONS: &str =
+    "--argument and --expect-version apply only to --run; omit them, or use --run NAME as the operation";
 
 /// The options of `start` and `plan` that select and configure the operation.
 #[derive(Args, Clone, Debug, Default)]
@@ -155,6 +157,10 @@ impl OperationArgs {
             spec.operation = selected;
         }
 
+        if self.has_run_options() && !matches!(spec.operation, Operation::Run(_)) {
+            return Err(RUN_OPTIONS.into());
+        }
+
         match &mut spec.operation {
             Operation::Scavenge(scavenge) => self.apply_to_scavenge(scavenge)?,
             _ if self.has_scavenge_options() => return Err(SCAVENGE_OPTIONS.into()),
@@ -181,6 +187,10 @@ impl OperationArgs {
             None => spec.canary,
         };
         spec.with_canary(canary).map_err(|problem| format!("{problem}; omit it"))
+    }
+
+    fn has_run_options(&self) -> bool {
+        !self.arguments.is_empty() || self.expect_version.is_some()
     }
 
     fn has_scavenge_options(&self) -> bool {

@@ -51,7 +51,7 @@ pub struct PolicyArgs {
     #[arg(long, value_name = "ID", value_parser = account_id, requires = "tag")]
     account: Option<String>,
     /// Print the policy that lets the worker's own credentials assume each cluster's `role_arn` instead
-    #[arg(long, conflicts_with_all = ["operations", "hold_capacity", "ssm", "kms_key", "tag"])]
+    #[arg(long, conflicts_with_all = ["operations", "hold_capacity", "ssm", "kms_key", "tag", "account"])]
     assume_roles: bool,
 }
 
