@@ -16,4 +16,4 @@ version=${ESDB_ROLLOUT_ARGUMENT_VERSION:-} migrates=yes discard_unit_edits=${DIS
     refuse "expected a version of 26.0, such as --argument version=26.0.4, found '$version'"
 
 echo "warning: this script is experimental, and has not been tried with the vendor's packages" >&2
-job_on_node 'package management compatibility access migration upgrade' version migrates discard_unit_edits
+job_on_node 'package management compatibility migration upgrade' version migrates discard_unit_edits

@@ -9,15 +9,13 @@
 #              or reboot, which also restarts the node)
 #   fail       patterns of the steps that fail
 #   unlock     the time at which another program releases dpkg's lock
-#   owners     "PATH UID GID [READER]" for the files that the server needs. It has access to root's files through their
-#              group, and READER has an entry in the file's ACL
-#   groups     the groups to which usermod has added the user kurrent
+#   owners     "PATH UID GID" for the files that the server needs. It has access to root's files through their group
 #   loaded/    each unit with its drop-ins, as of the last daemon-reload
 #   running/   "START LIFETIME STATE" for each started server
 #   listening  "IP PORT" of the server's replication socket
 #   initializes  for how many seconds a server stays in that state after its start
 #   enabled/   a file for each enabled unit
-#   has-kurrent  exists once KurrentDB's package has created its user
+#   kurrent-uid, kurrent-gid  the IDs of the user and the group kurrent, once they exist
 #   mounted    the mount point of the data volume, while it is mounted
 set -eu
 : "${SANDBOX:?}" "${DPKG_ROOT:?}"
@@ -56,7 +54,7 @@ uid_of() {
     case $1 in
     eventstore | 901) echo 901 && return ;;
     902) echo 902 && return ;;
-    kurrent) [ ! -e "$SANDBOX/has-kurrent" ] || { echo 902 && return; } ;;
+    kurrent) ! cat "$SANDBOX/kurrent-uid" 2>/dev/null || return 0 ;;
     esac
     echo "$program: invalid user: '$1'" >&2
     exit 1
@@ -117,13 +115,6 @@ start() {
     [ ! -e "$SANDBOX/running/$unit" ] || return 0
     directive User
     user=$(uid_of "$value")
-    directive ExecStartPre
-    if [ -n "$value" ]; then
-        # Only with the prefix + does it run as root, and only with - may it fail.
-        case $value in +* | -+*) ;; *) echo 'ExecStartPre cannot change an ACL' >>"$SANDBOX/violations" ;; esac
-        eval "$(echo "$value" | sed "s|^[-+]*||; s| /var/| $DPKG_ROOT/var/|")" >>"$SANDBOX/journal" 2>&1 ||
-            [ "${value#-}" != "$value" ] || { echo 'the control process exited with an error' >&2 && exit 1; }
-    fi
     process_environment
     directive ExecStart
     fate=$(eval "env RUN_AS=$user $environment \"\$DPKG_ROOT\"$value" 2>>"$SANDBOX/journal") || fate='0 none'
@@ -199,7 +190,7 @@ run_job_unit() {
 change_owner() {
     from='' recursive=''
     while :; do
-        case $1 in --from=*) from=${1#*=} ;; --recursive) recursive=1 ;; --*) ;; *) break ;; esac
+        case $1 in --from=*) from=${1#*=} ;; --recursive | -fhR) recursive=1 ;; --*) ;; *) break ;; esac
         shift
     done
     to=$1
@@ -222,18 +213,29 @@ change_owner() {
     done
 }
 
-# may_read UID [PATH]: whether the user has access to the path and its parents, or else to all files of the server.
+# may_read UID: whether the user has access to all files of the server.
 may_read() {
-    awk -v user="$1" -v path="${2:+${2#"$DPKG_ROOT"}/}" -v groups=" $(cat "$SANDBOX/groups" 2>/dev/null) " '
-        path != "" && index(path, $1 "/") != 1 || $4 == user { next }
-        $2 ? $2 != user : $3 != user && !(user == 902 && groups ~ "[ \n]" $3 "[ \n]") { exit 1 }' "$SANDBOX/owners"
+    awk -v user="$1" '($2 ? $2 : $3) != user { exit 1 }' "$SANDBOX/owners"
 }
 
-# Sets `path` to the node's name for the file that is the last argument.
-resolve_last() {
-    for path; do :; done
-    path=$(realpath "$path")
-    path=${path#"$DPKG_ROOT"}
+# add_id uid|gid OPTION...: creates the user or the group kurrent, with the ID of EventStoreDB's.
+add_id() {
+    step "$program"
+    [ ! -e "$SANDBOX/kurrent-$1" ] || { echo "$program: 'kurrent' already exists" >&2 && exit 9; }
+    case "$*" in
+    *" --non-unique --$1 901 "*kurrent) echo 901 >"$SANDBOX/kurrent-$1" ;;
+    *) echo "$program: unexpected options" >&2 && exit 2 ;;
+    esac
+}
+
+# If two users have the same UID, the older one is found.
+get_entry() {
+    case $* in
+    'group kurrent') [ -e "$SANDBOX/kurrent-gid" ] ;;
+    'passwd 901') echo eventstore:x:901:901 ;;
+    'passwd 902') echo kurrent:x:902:902 ;;
+    *) exit 2 ;;
+    esac
 }
 
 apt_get() {
@@ -270,7 +272,9 @@ maintainer_script() {
     step "$DPKG_MAINTSCRIPT_NAME" "$2" "$3"
     unit=$1
     case "$DPKG_MAINTSCRIPT_NAME $unit" in
-    'postinst kurrentdb') : >"$SANDBOX/has-kurrent" ;;
+    'postinst kurrentdb')
+        [ -e "$SANDBOX/kurrent-uid" ] || echo 902 | tee "$SANDBOX/kurrent-gid" >"$SANDBOX/kurrent-uid"
+        ;;
     'postinst eventstore') ln -s ../share/eventstore/eventstored "$DPKG_ROOT/usr/bin/" 2>/dev/null || true ;;
     'postrm eventstore') rm -f "$DPKG_ROOT/usr/bin/eventstored" ;;
     esac
@@ -344,23 +348,17 @@ runuser)
     RUN_AS=$(uid_of "$2")
     export RUN_AS
     shift 3
-    [ "$1" = test ] || exec "$@"
-    may_read "$RUN_AS" "$3" && may_read "$RUN_AS" "$(realpath "$3")"
+    exec "$@"
     ;;
 may-read) may_read "$@" ;;
-stat)
-    [ "$3" = %u ] || exec /usr/bin/stat "$@"
-    resolve_last "$@"
-    awk -v path="$path" '$1 == path { owner = $2 } END { print owner + 0 }' "$SANDBOX/owners"
-    ;;
-setfacl)
-    resolve_last "$@"
-    step setfacl "$path"
-    reader=${2#user:}
-    sed -i -E "s|^($path [0-9]+ [0-9]+).*|\\1 $(uid_of "${reader%:rX}")|" "$SANDBOX/owners"
-    ;;
 mv) step mv "${2##*/}" && exec /bin/mv "$@" ;;
 sync) [ "${1##*/}" != job ] || step sync job ;;
-usermod) step usermod "$@" && echo "$3" >>"$SANDBOX/groups" ;;
+getent) get_entry "$@" ;;
+groupadd) add_id gid "$@" ;;
+useradd) [ -e "$SANDBOX/kurrent-gid" ] && add_id uid "$@" ;;
+usermod)
+    step usermod "$@"
+    [ "$1 $2" != '-o -u' ] || echo "$3" >"$SANDBOX/kurrent-uid"
+    ;;
 shutdown) step shutdown "$@" ;;
 esac

@@ -23,10 +23,10 @@ UPDATE = "0198c0de-0000-7000-8000-000000000001"
 CERTIFICATE = "CertificateFile: /etc/eventstore/node.crt\nCertificatePrivateKeyFile: /etc/eventstore/node.key\n"
 CONFIG = f"# production\nDb: /data/db\n{CERTIFICATE}ClusterSize: 3\n"
 
-STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query findmnt id journalctl maintainer-script may-read mv
-    run-job-unit runuser setfacl shutdown sleep stat sync systemctl timeout usermod""".split()
+STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query findmnt getent groupadd id journalctl
+    maintainer-script may-read mv run-job-unit runuser shutdown sleep sync systemctl timeout useradd usermod""".split()
 UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock grep install ln mkdir mktemp
-    openssl perl readlink realpath rm sed seq setsid sh sort tail tar tee touch tr truncate wc""".split()
+    openssl perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr truncate wc""".split()
 
 # Holds the programs, the packages and every node.
 BASE = Path(tempfile.mkdtemp(prefix="esdb-rollout-scripts-")).resolve()

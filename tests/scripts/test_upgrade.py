@@ -101,70 +101,31 @@ class Upgrade(unittest.TestCase):
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
         self.assertEqual(node.config("kurrentdb").read_text(), "ClusterSize: 3\nDb: /var/lib/eventstore\n")
 
-    def test_move_reassigns_what_the_server_writes_and_lets_it_read_the_rest(self) -> None:
+    def test_renewed_key_of_the_old_user_is_readable_without_a_restart(self) -> None:
         node = Node.running(EE)
-        paths = {"Index": "/index", "Log": "/logs", "CertificateFile": "/tls/crt", "TrustedRootCertificatesPath": "/ca"}
-        node.config().write_text(NO_CERTIFICATE + "".join(f"{name}: {path}\n" for name, path in paths.items()))
-        for file in ["index/map", "logs/log", "tls/crt", "ca/crt", "etc/eventstore/config/a.json"]:
-            write(node.root / file, "{}")
-        written = "/data 901 901\n/data/db 901 901\n/index/map 901 901\n/logs/log 0 901\n"
-        read = "/etc/eventstore 901 901\n/etc/eventstore/config/a.json 901 901\n/ca/crt 901 901\n"
-        by_group = "/tls 0 901\n/tls/crt 0 901\n"
-        write(node.sandbox / "owners", f"{written}{read}{by_group}/etc/kurrentdb/kurrentdb.conf 0 0\n")
+        owners = node.read("owners")
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
-        expected = written.replace("901", "902") + read.replace("\n", " 902\n") + by_group
-        self.assertEqual(node.read("owners"), expected + "/etc/kurrentdb/kurrentdb.conf 902 902\n")
+        self.assertEqual(node.read("owners"), owners)
+        write(node.sandbox / "owners", "/etc/eventstore/node.key 901 0\n/certbot/archive/key 0 901\n")
+        node.call("may-read", node.call("id", "-u", "kurrent").strip())
 
-    def test_server_starts_with_a_renewed_key_of_the_old_user(self) -> None:
-        node = self.with_links("")
-        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
-        self.assert_upgrades(node, UPGRADE, "kurrentdb", "26.1.0", HEALTHY_SECONDS="5")
-        write(node.root / "certbot/renewed/crt", "")
-        link = node.root / "certbot/live/crt"
-        link.unlink()
-        link.symlink_to("../renewed/crt")
-        renewed = "/etc/eventstore/node.key 901 0\n/certbot/renewed 901 0\n/certbot/renewed/crt 901 0\n"
-        write(node.sandbox / "owners", renewed)
-        # A link does not give the server a file that the old user does not own.
-        write(node.root / "etc/shadow", "")
-        (node.root / "etc/eventstore/other").symlink_to("../shadow")
-        node.call("boot")
-        self.assertEqual((node.serving(), node.read("owners")), ("26.1.0", renewed.replace("\n", " 902\n")))
-        self.assertNotIn("setfacl /etc/shadow", node.steps())
-        node.fail("^setfacl")
-        node.call("boot")
-        self.assertEqual(node.serving(), "26.1.0")
-
-    def test_move_without_acls_needs_files_that_the_old_group_can_read(self) -> None:
+    def test_move_refuses_a_user_kurrent_with_another_uid(self) -> None:
         node = Node.running(EE)
-        node.config().write_text(CONFIG + "TrustedRootCertificatesPath: /ca\n")
-        write(node.root / "ca/crt", "")
-        node.fail("^setfacl")
-        write(node.sandbox / "owners", "/ca/crt 901 0\n")
-        self.assertRegex(node.run(MOVE, version="26.0.3").last_line, "was restored.*/ca/crt; let the group")
-        write(node.sandbox / "owners", "/ca/crt 0 901\n")
+        for name in ["kurrent-uid", "kurrent-gid"]:
+            write(node.sandbox / name, "902\n")
+        write(node.root / "var/log/kurrentdb/log", "")
+        write(node.sandbox / "owners", node.read("owners") + "/var/log/kurrentdb 902 902\n")
+        result = node.run(MOVE, version="26.0.3")
+        self.assert_refused(node, result, "the user kurrent needs the UID of eventstore")
+        self.assertLess(len(result.last_line.replace(str(node.root), "")), 200)
+        node.call("sh", "-c", result.last_line.rpartition(": ")[2])
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
 
-    def with_links(self, owners: str) -> Node:
-        """Returns a node whose certificate is renewed by certbot, and whose default index directory is a link."""
+    def test_move_is_undone_if_the_new_unit_runs_as_another_user(self) -> None:
         node = Node.running(EE)
-        node.config().write_text(NO_CERTIFICATE + "CertificateFile: /certbot/live/crt\n")
-        for file in ["certbot/archive/crt", "certbot/live/README", "fast/index/map"]:
-            write(node.root / file, "")
-        (node.root / "certbot/live/crt").symlink_to("../archive/crt")
-        (node.root / "data/db/index").symlink_to(node.root / "fast/index")
-        write(node.sandbox / "owners", node.read("owners") + owners)
-        return node
-
-    def test_move_reassigns_both_ends_of_a_link(self) -> None:
-        node = self.with_links("/certbot/live 0 901\n/certbot/archive 0 901\n/fast 901 901\n/fast/index/map 901 901\n")
-        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
-
-    def test_move_is_undone_if_the_new_user_cannot_follow_a_link(self) -> None:
-        for directory in ["/certbot/live", "/fast"]:
-            node = self.with_links(f"{directory} 0 0\n")
-            result = node.run(MOVE, version="26.0.3")
-            self.assertRegex(result.last_line, f"was restored.*the user kurrent cannot read .*{directory}/")
+        write(node.root / "etc/systemd/system/kurrentdb.service.d/user.conf", "[Service]\nUser=902\n")
+        self.assertRegex(node.run(MOVE, version="26.0.3").last_line, "was restored.*would run as 902")
+        self.assertEqual(node.serving(), "24.10.13")
 
     def test_move_keeps_a_dependency_on_the_databases_mount(self) -> None:
         node = Node.running(EE)
@@ -173,21 +134,11 @@ class Upgrade(unittest.TestCase):
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
         self.assertIn(drop_in, node.call("systemctl", "cat", "kurrentdb"))
 
-    def test_move_reassigns_paths_from_json_and_the_unit(self) -> None:
+    def test_move_finds_the_database_in_json(self) -> None:
         node = Node.running(EE)
         node.config().write_text("ClusterSize: 3\n")
-        keys = {"MasterKey": {"File": {"KeyPath": "/keys"}}}
-        settings = json.dumps({"EventStore": {"Db": "/data/db", "index": "/index", "EncryptionAtRest": keys}})
-        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"Index": "/unused"}}')
-        write(node.root / "etc/eventstore/config/b.json", settings.replace("/i", "\\/i"))
-        for unit in ["eventstore", "kurrentdb"]:
-            environment = f"[Service]\nEnvironment={unit.upper()}_LOG=/logs\n"
-            write(node.root / f"etc/systemd/system/{unit}.service.d/env.conf", environment)
-        node.call("systemctl", "daemon-reload")
-        files = ["index/map", "keys/1", "logs/log"]
-        for file in files:
-            write(node.root / file, "")
-        write(node.sandbox / "owners", node.read("owners") + "".join(f"/{file} 901 901\n" for file in files))
+        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"Db": "/unused"}}')
+        write(node.root / "etc/eventstore/config/b.json", '{"EventStore": {"db": "\\/data/db"}}')
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
         self.assertEqual(node.config("kurrentdb").read_text(), "ClusterSize: 3\n")
 
@@ -544,6 +495,12 @@ class Undo(unittest.TestCase):
                 self.begin(package, is_upgraded=False)
                 self.assert_undoes()
 
+    def test_files_of_a_separate_user_kurrent_are_returned(self) -> None:
+        node = self.begin(EE)
+        write(node.sandbox / "kurrent-uid", "902\n")
+        write(node.sandbox / "owners", node.read("owners").replace("901", "902"))
+        self.assert_undoes()
+
     def test_manual_protects_a_node_whose_package_was_replaced_by_other_means(self) -> None:
         node = self.begin(OSS, is_upgraded=False)
         node.call("dpkg", "--remove", "eventstore-oss")
@@ -607,8 +564,8 @@ class Undo(unittest.TestCase):
 
     def test_no_skipped_step_lets_the_old_server_open_the_upgraded_database(self) -> None:
         for package, (_, version, names) in UPGRADES.items():
-            # Only the way back from KurrentDB has a step 6.
-            steps = {3: STOP, 4: "", 5: EXCHANGE, **({6: CHOWN} if package == EE else {}), 7: START}
+            # Step 6 changes nothing on these nodes.
+            steps = {3: STOP, 4: "", 5: EXCHANGE, 7: START}
             for skipped in ["names", "definitions", *steps]:
                 with self.subTest(package=package, skipped=skipped):
                     node = self.begin(package)

@@ -98,7 +98,6 @@ prepare() {
     cat "$config" >"$job/new.conf"
     [ "$new_unit" = "$old_unit" ] || prepare_migration
     download_package "$new_package" "$version" "$job/new.deb"
-    [ "$new_unit" = "$old_unit" ] || command -v setfacl >/dev/null || apt satisfy --no-remove acl
     save_package "$old_package" "$job/old.deb"
     # It outlives the job's private directory, and an edited file in it may hold secrets.
     chmod 0600 "$job/old.deb"
@@ -130,6 +129,7 @@ exchange() {
     stop_server
     [ "$new_unit" = "$old_unit" ] || systemctl --quiet disable "$old_unit" || true
     [ "$new_package" = "$old_package" ] || remove_package "$old_package"
+    [ "$new_unit" = "$old_unit" ] || create_new_user
     install_package "$job/new.deb"
     # Prevent unattended upgrades and similar tools from restarting the server.
     dpkg --set-selections <<<"$new_package hold"
@@ -206,7 +206,6 @@ restore() {
     fi
     disown_removed_packages || outcome+="; $purge_warning"
     install_file "$job/old.conf" "$config"
-    [ ! -s "$job/new-owner" ] || change_owner "$(<"$job/new-owner")" "$old_owner"
     unblock "$old_unit"
     [ "$was_enabled" != enabled ] || systemctl --quiet enable "$old_unit"
     restart_and_check || outcome+=", but the node is unhealthy ($problem)"
