@@ -5,6 +5,8 @@
 mod pinned;
 #[path = "upgrade/replay.rs"]
 pub mod replay;
+#[path = "upgrade/stores.rs"]
+mod stores;
 #[path = "upgrade/wording.rs"]
 mod wording;
 

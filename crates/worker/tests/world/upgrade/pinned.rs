@@ -17,8 +17,9 @@ use sha2::{Digest, Sha256};
 use super::recorded;
 
 /// A refactoring must not change these. After an intended change of the status or the history, copy the new values.
-const HASHES: [(&str, &str); 12] = [
+const HASHES: [(&str, &str); 13] = [
     ("041cec58", "0d737ca8f2012e32"),
+    ("285868a2", "d5b5a040f8066a27"),
     ("4791637c", "3835f5b0c37e7d89"),
     ("4c36f8f3", "4fae5c6b78ca223d"),
     ("725c8da", "dbd7272b359f84a8"),

@@ -1,0 +1,68 @@
+//! The current worker runs the request that waits in an event store of an earlier release (`tests/fixtures/stores/`).
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use esdb_rollout_core::codec::{CHECKPOINT, CheckpointMoved};
+use esdb_rollout_core::domain::ids::{Address, Revision, StreamName, UpdateId};
+use esdb_rollout_core::ports::{Expected, NewEvent};
+use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_sim::model::WorldConfig;
+use esdb_rollout_worker::{StartPoint, Stop, restriction};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use super::LIMIT;
+
+/// Loads a recorded event store into the cluster of `sim`. The rig's update is that of the last event.
+async fn recorded_store(name: &str) -> Rig {
+    let addresses = (1..=3).map(|n| Address::new(format!("127.0.10.{n}"), 2113)).collect();
+    let names = (1..=3).map(|n| format!("esdb-{n}")).collect();
+    let rig = Rig::new(WorldConfig { replicas: 0, addresses, names, ..quick_world(46) });
+    assert!(rig.read().await.recorded().is_empty(), "the event store is available");
+
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/fixtures/stores/{name}.jsonl"));
+    let mut new_positions = BTreeMap::new();
+    let mut last_update = None;
+    for line in std::fs::read_to_string(path).unwrap().lines() {
+        let line: Value = serde_json::from_str(line).unwrap();
+        let stream = StreamName::from(line["stream"].as_str().unwrap());
+        let mut event = NewEvent {
+            id: line["id"].as_str().unwrap().parse().unwrap(),
+            event_type: line["type"].as_str().unwrap().to_owned(),
+            data: line["data"].clone(),
+            metadata: line["metadata"].clone(),
+        };
+
+        // This log has other positions, so a checkpoint moves to where it follows the same events.
+        if event.event_type == CHECKPOINT {
+            let recorded = event.data["commit"].as_u64().unwrap();
+            let (_, position) = new_positions.range(..=recorded).next_back().unwrap();
+            event.data = json!(CheckpointMoved::from(*position));
+        }
+
+        let previous = line["revision"].as_u64().unwrap().checked_sub(1).map(Revision);
+        rig.log.append(&stream, Expected::after(previous), vec![event]).await.unwrap();
+        new_positions.insert(line["position"].as_u64().unwrap(), rig.log.end_of_log().await.unwrap().unwrap());
+        last_update = UpdateId::from_stream(&stream);
+    }
+    Rig { update: last_update.unwrap(), ..rig.share() }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_request_that_waits_in_a_restricted_store_is_run() {
+    for name in ["285868a2/started", "285868a2/offered"] {
+        let rig = recorded_store(name).await;
+        let restriction = restriction(&*rig.log).await.unwrap().unwrap();
+        assert!(restriction.requires_reservation(&"prod".into()), "{name}");
+        assert_eq!(rig.read().await.recorded().len(), 1, "{name}");
+
+        let (_stop, stopped) = watch::channel(Stop::No);
+        let worker = tokio::spawn(rig.worker(9).run(StartPoint::Checkpoint, stopped));
+        rig.until_end(LIMIT).await.assert_completed();
+        worker.abort();
+
+        rig.world.with(|w| (0..3).for_each(|n| assert_eq!(w.instance_type(n), "m6i.xlarge", "{name}")));
+        rig.world.stop();
+    }
+}
