@@ -119,14 +119,15 @@ pub async fn compare_projections(cluster: &Cluster, program: &Program, updates: 
 
     for update in updates {
         let status: Value = program.run(&["status", &update.to_string(), "--output", "json"]).await?.parse()?;
-        let mut types = json!({});
+        let mut results = json!({});
         for node in status["nodes"].as_array().context("`status` lists no nodes")? {
-            types[node["name"].as_str().context("a node has no name")?] = node["type"].clone();
+            let name = node["name"].as_str().context("a node has no name")?;
+            results[name] = json!({ "node": name, "result": node["result"] });
         }
 
         let projected = state("esdb-rollout-update-state", &stream(update)).await?;
-        let actual = json!({ "status": projected["status"], "types": projected["types"], "odd": projected["odd"] });
-        let expected = json!({ "status": status["state"], "types": types, "odd": null });
+        let actual = json!({ "status": projected["status"], "results": projected["results"] });
+        let expected = json!({ "status": status["state"], "results": results });
         ensure!(actual == expected, "the projection of {update} has {actual}, but `status` has {expected}");
     }
 

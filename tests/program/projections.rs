@@ -208,6 +208,56 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     cluster.wire.shutdown().await;
 }
 
+/// An earlier projection of the states. It has other fields, and faults at a rejection.
+const OLD_STATES: &str = "fromCategory('clusterUpdate').foreachStream().when({
+    $any: function (s, e) {
+        if (e.eventType === 'UpdateRejected') { throw new Error('boom'); }
+        return { status: 'odd', format: 5 };
+    }
+})";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deploy_discards_the_states_of_an_earlier_projection() {
+    let cluster = start(VERSION).await;
+    let fixture = configured(&cluster);
+    let mut service = connect(&cluster, cluster.leader()).await;
+    let deploy = ["projections", "deploy", "--output", "json"];
+    let stream = update_stream(1);
+    append(&cluster, &stream, &history("completed")).await;
+    assert_eq!(run_for_rows(&fixture, &deploy).0, 0);
+    let expected = update_state(&mut service, &stream).await;
+    assert_eq!(expected["status"], "completed");
+
+    for is_interrupted in [false, true] {
+        replace_source(&mut service, OLD_STATES).await;
+        let reset = wire::reset_req::Options { name: STATES.to_owned(), write_checkpoint: true };
+        service.reset(wire::ResetReq { options: Some(reset) }).await.unwrap();
+        assert_eq!(update_state(&mut service, &stream).await["status"], "odd");
+
+        // A deployment has replaced the source of a faulted projection, but has not reset it.
+        if is_interrupted {
+            append(&cluster, &update_stream(2), &history("rejected")).await;
+            assert_eq!(run_for_rows(&fixture, &["projections", "status", "--output", "json"]).0, exit::ERROR);
+            replace_source(&mut service, include_str!("../../projections/update-state.js")).await;
+        }
+
+        assert_eq!(run_for_rows(&fixture, &deploy).0, 0);
+        assert_eq!(update_state(&mut service, &stream).await, expected, "interrupted: {is_interrupted}");
+    }
+    cluster.wire.shutdown().await;
+}
+
+async fn replace_source(service: &mut ProjectionsClient<Channel>, source: &str) {
+    let options = wire::update_req::Options { name: STATES.to_owned(), query: source.to_owned(), emit_option: None };
+    service.update(wire::UpdateReq { options: Some(options) }).await.unwrap();
+}
+
+async fn update_state(service: &mut ProjectionsClient<Channel>, stream: &str) -> Value {
+    let options = wire::state_req::Options { name: STATES.to_owned(), partition: stream.to_owned() };
+    let response = service.state(wire::StateReq { options: Some(options) }).await.unwrap();
+    to_json(response.into_inner().state.expect("a state"))
+}
+
 fn disable(name: &str) -> wire::disable_req::Options {
     wire::disable_req::Options { name: name.to_owned(), write_checkpoint: true }
 }
@@ -245,7 +295,6 @@ async fn a_permission_error_names_the_required_groups() {
             assert!(!error.contains(password), "{error}");
         }
         assert_eq!(leader.status("nobody").await.unwrap(), None);
-        assert_eq!(leader.state("nobody", "").await.unwrap(), None);
     }
     cluster.wire.shutdown().await;
 }

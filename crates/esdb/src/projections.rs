@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use prost::Message;
-use prost_types::value::Kind;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::admin::HttpAdmin;
 use super::config::ClientConfigError;
@@ -237,23 +236,6 @@ impl ProjectionsLeader {
         }))
     }
 
-    /// Returns a partition's state (an empty object if it has none), or `None` if the projection does not exist.
-    ///
-    /// # Errors
-    /// Fails if the leader does not respond or rejects the call.
-    pub async fn state(&self, name: &str, partition: &str) -> Result<Option<Value>, ProjectionsError> {
-        let options = Partition { name: name.to_owned(), partition: partition.to_owned() };
-        match self.call_service("State", name, &Request { options: Some(options) }).await? {
-            Ok(messages) => {
-                let first = messages.first().map(Vec::as_slice).unwrap_or_default();
-                let decoded: StateResp = decode("State of", name, first)?;
-                Ok(Some(decoded.state.map_or(Value::Null, json)))
-            }
-            Err(refusal) if is_missing(&refusal) => Ok(None),
-            Err(refusal) => Err(refused("State of", name, &refusal.to_string())),
-        }
-    }
-
     async fn command(&self, method: &str, name: &str, message: &impl Message) -> Result<(), ProjectionsError> {
         let reply = self.call_service(method, name, message).await?;
         reply.map(drop).map_err(|refusal| refused(method, name, &refusal.to_string()))
@@ -319,27 +301,6 @@ fn checkpointed(name: &str) -> Checkpointed {
     Checkpointed { name: name.to_owned(), write_checkpoint: true }
 }
 
-/// Converts a protobuf value to JSON. Protobuf has only floats, so whole numbers are converted back to integers.
-fn json(value: prost_types::Value) -> Value {
-    match value.kind {
-        None | Some(Kind::NullValue(_)) => Value::Null,
-        Some(Kind::BoolValue(b)) => Value::Bool(b),
-        Some(Kind::StringValue(s)) => Value::String(s),
-        Some(Kind::NumberValue(n)) => number(n),
-        Some(Kind::ListValue(list)) => list.values.into_iter().map(json).collect(),
-        Some(Kind::StructValue(s)) => {
-            Value::Object(s.fields.into_iter().map(|(k, v)| (k, json(v))).collect::<Map<_, _>>())
-        }
-    }
-}
-
-fn number(n: f64) -> Value {
-    /// 2^53, above which an `f64` cannot represent every integer.
-    const EXACT: f64 = 9_007_199_254_740_992.0;
-    #[expect(clippy::cast_possible_truncation, reason = "it is whole, and small enough")]
-    if n.fract() == 0.0 && n.abs() < EXACT { Value::from(n as i64) } else { Value::from(n) }
-}
-
 #[derive(Clone, PartialEq, Message)]
 struct Request<O: Message + Default> {
     #[prost(message, optional, tag = "1")]
@@ -386,14 +347,6 @@ struct Checkpointed {
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct Partition {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, tag = "2")]
-    partition: String,
-}
-
-#[derive(Clone, PartialEq, Message)]
 struct Statistics {
     #[prost(message, optional, tag = "1")]
     details: Option<Details>,
@@ -413,24 +366,9 @@ struct Details {
     progress: f32,
 }
 
-#[derive(Clone, PartialEq, Message)]
-struct StateResp {
-    #[prost(message, optional, tag = "1")]
-    state: Option<prost_types::Value>,
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn whole_numbers_come_back_whole() {
-        let value = |kind| prost_types::Value { kind: Some(kind) };
-        let list = prost_types::ListValue {
-            values: vec![value(Kind::NumberValue(3.0)), value(Kind::NumberValue(0.5)), value(Kind::NumberValue(1e20))],
-        };
-        assert_eq!(json(value(Kind::ListValue(list))).to_string(), "[3,0.5,1e+20]");
-    }
 
     #[test]
     fn create_request_omits_the_emit_fields() {

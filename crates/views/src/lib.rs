@@ -34,7 +34,7 @@ pub use self::advice::notices::{canary, notice, update_notices};
 pub use self::advice::{failure, final_alerts, final_incident, steps, trouble};
 pub use self::observed::{absence, hearing, members};
 pub use self::recorded::{
-    Span, current_node, drift, old_streams, operator_actions, spans, task_failure, unfinished, update_state, why,
+    current_node, drift, old_streams, operator_actions, task_failure, unfinished, update_state, why,
 };
 pub use self::render::account::frame;
 pub use self::render::{article, inventory, plan, timeline};

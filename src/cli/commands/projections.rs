@@ -20,11 +20,12 @@ struct BundledProjection {
     emit: bool,
 }
 
-/// The name of the projection that keeps the state of every update.
-pub const UPDATE_STATE: &str = "esdb-rollout-update-state";
-
 const BUNDLED: [BundledProjection; 2] = [
-    BundledProjection { name: UPDATE_STATE, text: include_str!("../../../projections/update-state.js"), emit: false },
+    BundledProjection {
+        name: "esdb-rollout-update-state",
+        text: include_str!("../../../projections/update-state.js"),
+        emit: false,
+    },
     BundledProjection {
         name: "esdb-rollout-cluster-updates",
         text: include_str!("../../../projections/cluster-updates.js"),
@@ -48,9 +49,9 @@ pub struct ProjectionsArgs {
 pub enum ProjectionsCommand {
     /// Create or update the projections in the event store
     #[command(after_help = "\
-The projections are for your own tools; esdb-rollout needs neither of them. esdb-rollout-update-state keeps the state of
-every update. esdb-rollout-cluster-updates keeps each cluster's active update and last result, and links its request,
-acceptance and end events into the stream clusterUpdates-CLUSTER.
+The projections are for your own tools; esdb-rollout needs neither of them. esdb-rollout-update-state keeps each
+update's request, status and node results. esdb-rollout-cluster-updates keeps each cluster's active update and last
+result, and links its request, acceptance and end events into the stream clusterUpdates-CLUSTER.
 
 An up-to-date projection is left unchanged. An older one is updated and reset, which duplicates the links that it had
 already written.
@@ -130,16 +131,7 @@ async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> R
     };
 
     if deployed.text != text {
-        leader.disable(name).await?;
-        // Reset before the update as well as after it. Otherwise, if this command is interrupted, state from the old
-        // code could be mistaken for state from the new code. Skip this first reset for a faulted projection: if its
-        // code cannot be loaded, it has no state.
-        if leader.status(name).await?.is_some_and(|status| !status.is_faulted()) {
-            leader.reset(name).await?;
-        }
-        leader.update(name, text, emit).await?;
-        leader.reset(name).await?;
-        leader.enable(name).await?;
+        replace(leader, projection).await?;
         return Ok("changed");
     }
 
@@ -149,18 +141,38 @@ async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> R
         return Ok("allowed to emit");
     }
 
-    match leader.status(name).await? {
-        Some(status) if status.is_stopped() || status.is_faulted() => {
-            // Either an operator stopped it, or a deployment was interrupted between updating the code and resetting
-            // the state. A projection that emits nothing can safely be reset to cover the second case.
-            if status.is_stopped() && !emit {
-                leader.reset(name).await?;
-            }
-            leader.enable(name).await?;
-            Ok("started")
-        }
-        Some(_) | None => Ok("unchanged"),
+    let Some(status) = leader.status(name).await? else { return Ok("unchanged") };
+    if !status.is_stopped() && !status.is_faulted() {
+        return Ok("unchanged");
     }
+
+    // A deployment may have been interrupted between updating the code and resetting the state. A projection that emits
+    // nothing can safely be reset to cover that case.
+    if emit {
+        leader.enable(name).await?;
+    } else if status.is_faulted() {
+        replace(leader, projection).await?;
+    } else {
+        leader.reset(name).await?;
+        leader.enable(name).await?;
+    }
+    Ok("started")
+}
+
+/// Replaces a projection's code, and starts it from the beginning without its earlier state.
+async fn replace(leader: &ProjectionsLeader, projection: &BundledProjection) -> Result<(), Failure> {
+    let BundledProjection { name, text, emit } = *projection;
+    leader.disable(name).await?;
+    // Reset before the update as well as after it. Otherwise, if this command is interrupted, state from the old
+    // code could be mistaken for state from the new code. Skip this first reset for a faulted projection: if its
+    // code cannot be loaded, it has no state.
+    if leader.status(name).await?.is_some_and(|status| !status.is_faulted()) {
+        leader.reset(name).await?;
+    }
+    leader.update(name, text, emit).await?;
+    leader.reset(name).await?;
+    leader.enable(name).await?;
+    Ok(())
 }
 
 fn warn_unless_categories_run(status: Option<&ProjectionStatus>) {

@@ -19,5 +19,5 @@ fn the_seed_corpus_passes() {
     };
 
     assert!(check_files(".fuzz/seeds/documents", documents::read) > 2);
-    assert!(check_files("tests/fixtures/projections", fold::check_stream) > 20);
+    assert!(check_files("tests/fixtures/projections", fold::check_stream) > 10);
 }

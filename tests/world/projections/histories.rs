@@ -1,163 +1,164 @@
-//! The projections of recorded and generated histories: golden states, and agreement with the Rust fold.
+//! The projections of recorded histories.
 
-use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
 
-use esdb_rollout::lifecycle::state::{Step, fold};
+use esdb_rollout::domain::ids::{NodeName, Revision};
+use esdb_rollout::domain::time::Moment;
+use esdb_rollout::event::{NodeResult, UpdateRequested};
+use esdb_rollout::lifecycle::state::{Recorded, State};
+use esdb_rollout::ports::StoredEvent;
 use esdb_rollout::sim::model::Record;
+use esdb_rollout_core::codec::decode;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{
-    CLUSTER_UPDATES, HISTORIES, STREAM, UPDATE_STATE, compared, emitting_engine, engine, event, file, operations,
-    projected_and_folded, record, recorded, records, released_stream, resizes, state_after,
+    CLUSTER_UPDATES, Line, STREAM, UPDATE_STATE, emitting_engine, engine, file, lines_of, record, recorded, records,
+    state_after,
 };
-use esdb_rollout_rig::feature_types;
 
-/// Moves a generated history to the test stream, and saves it as a fixture if `ESDB_ROLLOUT_REFRESH_HISTORIES` is set.
-fn as_fixture(name: &str, mut generated: Vec<Record>) -> Vec<Record> {
-    for record in &mut generated {
-        record.stream = STREAM.to_owned();
-    }
-
-    if std::env::var_os("ESDB_ROLLOUT_REFRESH_HISTORIES").is_some() {
-        let line = |r: &Record| {
-            let json = |b: &[u8]| serde_json::from_slice::<Value>(b).unwrap();
-            json!({ "type": r.event_type, "data": json(&r.data), "metadata": json(&r.metadata) }).to_string() + "\n"
-        };
-        std::fs::write(file(&format!("{name}.jsonl")), generated.iter().map(line).collect::<String>()).unwrap();
-    }
-    generated
+/// The histories in `tests/fixtures/projections`, and the streams of every earlier release.
+fn every_history() -> Vec<PathBuf> {
+    let entries = |directory| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let directories = entries(file("../streams")).filter(|path| path.is_dir()).chain([file("")]);
+    directories.flat_map(entries).filter(|path| path.extension().is_some_and(|e| e == "jsonl")).collect()
 }
 
-#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-async fn the_projection_handles_every_added_event_type() {
-    let mut types = BTreeSet::new();
-    let mut phases = BTreeSet::new();
-    let mut warnings = Vec::new();
-
-    for name in operations::OPERATIONS {
-        let generated = as_fixture(name, operations::generate(name).await);
-        phases.extend(assert_agrees(name, &generated));
-        types.extend(generated.iter().map(|record| record.event_type.clone()));
-
-        let state = state_after(&generated);
-        let status = if name == "restart-without-failover" { "cancelled" } else { "completed" };
-        assert_eq!(state["status"], status, "{name}");
-        warnings.extend(state["warnings"].as_array().unwrap().iter().map(|warning| warning["code"].clone()));
-    }
-
-    for added in &Vec::from_iter(feature_types()) {
-        assert!(types.contains(*added), "no scenario in projections/operations.rs records {added}");
-    }
-    assert!(phases.contains("awaiting the restart"), "{phases:?}");
-    assert!(phases.contains("scavenging"), "{phases:?}");
-
-    let expected = [
-        "hookSkipped",
-        "restartNotSeen",
-        "groupSuspensionLifted",
-        "groupNotResumed",
-        "lowPriorityLeader",
-        "dataUnknown",
-        "priorityNotRestored",
-        "replicaLeftOut",
-    ];
-    assert_eq!(warnings, expected);
+fn decoded(record: &Record) -> Recorded {
+    let stored = StoredEvent {
+        stream: record.stream.as_str().into(),
+        revision: Revision(record.revision),
+        position: None,
+        id: record.id,
+        event_type: record.event_type.clone(),
+        is_json: true,
+        data: serde_json::from_slice(&record.data).unwrap(),
+        metadata: serde_json::from_slice(&record.metadata).unwrap(),
+        created: jiff::Timestamp::UNIX_EPOCH,
+    };
+    decode(&stored, Moment::default())
 }
 
-#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-async fn generated_histories_agree_with_the_fold_throughout() {
-    for name in HISTORIES {
-        let generated = as_fixture(name, resizes::generate(name).await);
-
-        // A long history is sampled at no more than 60 points.
-        for end in (1..=generated.len()).rev().step_by(generated.len() / 60 + 1) {
-            let (projected, folded) = projected_and_folded(&generated[..end]).unwrap_or_else(|| {
-                panic!("{name}: {} at {end}", state_after(&generated[..end]));
-            });
-            assert_eq!(projected, folded, "{name} after {end} events");
-        }
+fn folded_result(folded: &State, node: &NodeName) -> NodeResult {
+    let is_selected = folded.current.as_ref().is_some_and(|current| current.node == *node);
+    match folded.results.get(node) {
+        Some(outcome) if !is_selected => outcome.result,
+        Some(_) | None => NodeResult::Pending,
     }
 }
 
-fn assert_matches_golden(name: &str, actual: &Value) {
-    let path = file(name);
-    let text = format!("{actual:#}\n");
-    if std::env::var_os("ESDB_ROLLOUT_REFRESH_STATES").is_some() {
-        std::fs::write(&path, &text).unwrap();
+/// The status and the results that `update-state.js` must have for this fold.
+fn expected_state(folded: &State) -> Value {
+    let mut results = json!({});
+    for node in folded.plan.iter().flat_map(|plan| &plan.order) {
+        results[node.as_str()] = json!({ "node": node, "result": folded_result(folded, node) });
     }
 
-    let expected = std::fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
-    assert!(text == expected, "{name} has changed; if that is intended, set ESDB_ROLLOUT_REFRESH_STATES=1\n{text}");
+    let status = if folded.end.is_some() { folded.verdict().name() } else { "running" };
+    json!({ "status": status, "results": results })
 }
 
 #[test]
-fn recorded_histories_match_their_golden_states() {
-    for name in HISTORIES {
-        let records = records(&recorded(name));
-        assert_matches_golden(&format!("{name}.state.json"), &state_after(&records));
-        let (projected, folded) = projected_and_folded(&records).expect("a trusted state");
-        assert_eq!(projected, folded);
-    }
-}
+fn every_history_has_the_end_and_the_node_results_of_the_fold() {
+    let histories = every_history();
+    assert!(histories.len() > 100, "{} histories", histories.len());
 
-/// Asserts that the projection agrees with the fold after every event, and returns the phases that it names.
-fn assert_agrees(name: &str, records: &[Record]) -> BTreeSet<String> {
-    let mut run = engine(UPDATE_STATE);
-    let mut phases = BTreeSet::new();
+    for path in histories {
+        let records = records(&lines_of(&path));
+        let request: UpdateRequested = serde_json::from_slice(&records[0].data).unwrap();
+        let mut run = engine(UPDATE_STATE);
+        let mut folded = State::default();
 
-    for (at, record) in records.iter().enumerate() {
-        run.process(record).unwrap();
-        let state = run.state(STREAM).unwrap();
-        let folded = fold(&records[..=at].iter().map(event).collect::<Vec<_>>());
+        for record in &records {
+            run.process(record).unwrap();
+            folded.evolve(&decoded(record));
 
-        assert_eq!(state["odd"], Value::Null, "{name} {at}");
-        assert_eq!(state["status"], json!(folded.verdict()), "{name} {at}");
-        let step = folded.current.as_ref().map(|current| current.step as u8);
-        assert_eq!(state["inHand"]["step"], json!(step), "{name} {at}");
-
-        match compared(&state, &records[..=at]) {
-            Some((projected, folded)) => assert_eq!(projected, folded, "{name} {at}"),
-            // Only the events say why a node that is still down was parked.
-            None if folded.parked.is_none() && folded.was_parked_for_its_node() => {}
-            // `Projected` defers to the fold while a node is down for its task.
-            None => {
-                assert!(folded.current.is_some_and(|current| matches!(current.step, Step::Started | Step::Rebooting)))
+            // A retry clears a result in the fold at once, but in the projection only when it selects the node again.
+            if record.event_type.starts_with("Node") || folded.end.is_some() {
+                let place = format!("{} at revision {}", path.display(), record.revision);
+                let mut state = run.state(STREAM).unwrap();
+                let projected_request = state.as_object_mut().unwrap().remove("request").unwrap();
+                assert_eq!(serde_json::from_value::<UpdateRequested>(projected_request).unwrap(), request, "{place}");
+                assert_eq!(state, expected_state(&folded), "{place}");
             }
         }
-
-        phases.extend(state["inHand"]["phase"].as_str().map(str::to_owned));
+        assert!(folded.end.is_some(), "{}", path.display());
     }
-    phases
+}
+
+/// No recorded history skips a node, or has a result that only its final event names.
+#[test]
+fn a_skipped_node_and_the_results_of_the_final_event_are_shown() {
+    let end = json!({ "nodes": [{ "node": "b", "result": "failed" }] });
+    let lines = [
+        Line::new("UpdatePlanned", &json!({ "order": ["a", "b"] })),
+        Line::new("NodeSkipped", &json!({ "node": "a" })),
+        Line::new("UpdateCancelled", &end),
+    ];
+
+    let results = json!({ "a": { "node": "a", "result": "skipped" }, "b": { "node": "b", "result": "failed" } });
+    assert_eq!(state_after(&records(&lines))["results"], results);
 }
 
 #[test]
-fn released_streams_agree_with_the_fold_and_name_their_phases() {
-    for (name, phase) in [
-        ("reboot", "rebooting"),
-        ("reboot-with-probe", "rebooting"),
-        ("command", "running the command"),
-        ("command-taken-over", "running the command"),
-        ("command-failed", "running the command"),
-        ("scavenge-paused", "scavenging"),
-        ("resize-with-capacity-and-probe", "changing type"),
-        ("restart-with-hooks", "stopping"),
-    ] {
-        let phases = assert_agrees(name, &records(&released_stream(name)));
-        assert!(phases.contains(phase), "{name}: {phases:?}");
-        assert_eq!(phases.contains("rebooting"), phase == "rebooting", "{name}: {phases:?}");
+fn later_event_types_and_strategies_change_neither_projection() {
+    let mut known = recorded("completed");
+    known[0] = Line::new("UpdateRequested", &json!({ "cluster": "prod", "strategy": "Later", "later": [1] }));
+    let later = Line::new("NodeLater", &json!({ "node": "esdb-1", "nodes": [] }));
+    let mixed = Vec::from_iter(known.iter().flat_map(|line| [line.clone(), later.clone()]));
+
+    let state = state_after(&records(&mixed));
+    assert_eq!(state, state_after(&records(&known)));
+    assert_eq!(state["status"], "completed");
+    assert_eq!(state["request"]["strategy"], "Later");
+
+    let clusters = clusters_after(&mixed);
+    assert_eq!(clusters, clusters_after(&known));
+    assert_eq!(clusters["clusters"]["prod"]["last"]["result"], "completed");
+}
+
+fn clusters_after(lines: &[Line]) -> Value {
+    let mut run = emitting_engine(CLUSTER_UPDATES);
+    for record in records(lines) {
+        run.process(&record).unwrap();
     }
+    run.state("").unwrap()
+}
+
+#[test]
+fn an_update_may_be_cancelled_before_its_plan() {
+    let end = json!({ "by": null, "why": null, "seconds": 0.0, "nodes": [], "elections": 0, "notRunning": [] });
+    let lines = [
+        Line::new("UpdateRequested", &json!({ "cluster": "prod" })),
+        Line::new("CancelRequested", &json!({})),
+        Line::new("UpdateCancelled", &end),
+    ];
+
+    assert_eq!(state_after(&records(&lines))["status"], "cancelled");
+    assert_eq!(clusters_after(&lines)["odd"], Value::Null);
 }
 
 #[test]
 fn clusters_have_an_active_update_a_last_result_and_a_stream_of_links() {
+    let histories = [
+        "completed",
+        "rolled-back",
+        "paused-and-cancelled",
+        "rejected",
+        "rolled-back-on-request",
+        "changed-by-others",
+        "rebooted",
+        "held-and-retried",
+        "superseded",
+        "data-lost",
+        "steered",
+    ];
     let mut run = emitting_engine(CLUSTER_UPDATES);
     let mut links = Vec::new();
     let mut has_active_update = Vec::new();
 
-    for (number, name) in HISTORIES.into_iter().enumerate() {
+    for (number, name) in histories.into_iter().enumerate() {
         let stream = format!("clusterUpdate-{}", Uuid::from_u128(number as u128));
         for (i, line) in recorded(name).iter().enumerate() {
             let done = run.process(&record(&stream, i, line)).unwrap();
@@ -165,8 +166,13 @@ fn clusters_have_an_active_update_a_last_result_and_a_stream_of_links() {
             has_active_update.push(run.state("").is_some_and(|state| !state["clusters"]["prod"]["active"].is_null()));
         }
     }
-
     assert!(has_active_update.contains(&true));
     assert!(has_active_update.contains(&false));
-    assert_matches_golden("cluster-updates.state.json", &json!({ "state": run.state("").unwrap(), "links": links }));
+
+    let path = file("cluster-updates.state.json");
+    let actual = format!("{:#}\n", json!({ "state": run.state("").unwrap(), "links": links }));
+    if std::env::var_os("ESDB_ROLLOUT_REFRESH_STATES").is_some() {
+        fs::write(&path, &actual).unwrap();
+    }
+    assert_eq!(actual, fs::read_to_string(path).unwrap(), "if that is intended, set ESDB_ROLLOUT_REFRESH_STATES=1");
 }

@@ -1,67 +1,119 @@
-//! Malformed, oversized, missing and reordered events make a state `odd`, and never fault a projection.
+//! Malformed and huge events fault no projection, and keep its state small.
 
-use proptest::prelude::*;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{
-    CLUSTER_UPDATES, HISTORIES, Line, STREAM, UPDATE_STATE, emitting_engine, engine, projected_and_folded, record,
-    recorded, records, state_after,
-};
+use super::{CLUSTER_UPDATES, Line, STREAM, emitting_engine, record, recorded, records, state_after};
+
+/// The types that a projection handles, and two that are properties of every JavaScript object.
+const TYPES: [&str; 15] = [
+    "UpdateRequested",
+    "UpdateAccepted",
+    "UpdatePlanned",
+    "NodeSelected",
+    "NodeSkipped",
+    "NodeUpdated",
+    "NodeRolledBack",
+    "NodeFailed",
+    "UpdateRejected",
+    "UpdateCompleted",
+    "UpdateFailed",
+    "UpdateCancelled",
+    "UpdateSuperseded",
+    "toString",
+    "__proto__",
+];
 
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-fn malformed_events_are_odd_and_fault_neither_projection() {
-    let good = json!({ "cluster": "prod" }).to_string();
-    let deep = format!("{{\"cluster\":\"prod\",\"x\":{}1{}}}", "[".repeat(120), "]".repeat(120));
-
-    // The event's type, its data, and whether the data is declared as JSON.
-    let hostile: Vec<(&str, Vec<u8>, bool)> = vec![
-        ("UpdateRequested", b"7".to_vec(), true),
-        ("UpdateRequested", b"\"prod\"".to_vec(), true),
-        ("UpdateRequested", b"null".to_vec(), true),
-        ("UpdateRequested", b"{".to_vec(), true),
-        ("UpdateRequested", vec![0xff, 0xfe], true),
-        ("UpdateRequested", b"  ".to_vec(), true),
-        ("UpdateRequested", good.clone().into_bytes(), false),
-        ("UpdateRequested", deep.into_bytes(), true),
-        ("UpdateRequested", b"{\"cluster\":\"\"}".to_vec(), true),
-        ("UpdateRequested", b"{\"cluster\":\"__proto__\"}".to_vec(), true),
-        ("UpdateRequested", b"{\"cluster\":\"a\\nb\"}".to_vec(), true),
-        ("UpdateRequested", b"{\"cluster\":{\"toString\":1}}".to_vec(), true),
-        ("UpdateAccepted", b"{\"request\":[]}".to_vec(), true),
-        ("UpdateAccepted", b"{\"request\":{\"cluster\":\"prod\",\"toJSON\":1}}".to_vec(), true),
-        ("UpdateCompleted", b"{\"notRunning\":[{\"toString\":1}],\"seconds\":\"x\"}".to_vec(), true),
-        ("UpdateCompleted", b"[]".to_vec(), true),
-        ("$metadata", b"1".to_vec(), true),
-        ("toString", b"{}".to_vec(), true),
-        ("__proto__", b"{}".to_vec(), true),
+fn a_malformed_event_faults_neither_projection_and_ends_no_update() {
+    let malformed: [&[u8]; 14] = [
+        b"7",
+        b"\"prod\"",
+        b"null",
+        b"[]",
+        b"{",
+        b"  ",
+        &[0xff, 0xfe],
+        br#"{"cluster":"","node":"__proto__","order":["__proto__",null,7,"\ud800"]}"#,
+        br#"{"cluster":"__proto__","node":"toString","order":"esdb-1"}"#,
+        br#"{"cluster":"a\nb","node":["esdb-1"],"reasons":1}"#,
+        br#"{"cluster":{"toString":1},"node":{"toString":1},"nodes":{}}"#,
+        br#"{"request":[]}"#,
+        br#"{"request":{"cluster":"prod","toJSON":1}}"#,
+        br#"{"notRunning":[{"toString":1}],"seconds":"x"}"#,
     ];
+    let metadata: [&[u8]; 6] = [b"", b"null", b"5", b"{", br#"{"at":3,"by":{}}"#, &[0xff]];
 
-    for (event_type, data, is_json) in hostile {
-        for metadata in [&b""[..], b"null", b"5", b"{", b"{\"at\":3,\"by\":{}}", &[0xff]] {
-            let mut bad = record(STREAM, 0, &Line::new(event_type, &json!({})));
-            bad.data = data.clone();
-            bad.metadata = metadata.to_vec();
-            bad.is_json = is_json;
+    // The event follows the request, the acceptance, or the first updated node.
+    let history = records(&recorded("completed"));
+    for previous in ["UpdateRequested", "UpdateAccepted", "NodeUpdated"] {
+        let start = &history[..=history.iter().position(|record| record.event_type == previous).unwrap()];
+        let before = state_after(start);
 
-            let after = record(STREAM, 1, &Line::new("PauseRequested", &json!({})));
-            let shown =
-                format!("{event_type} {:?} {:?}", String::from_utf8_lossy(&data), String::from_utf8_lossy(metadata));
+        let mut events = start.to_vec();
+        for event_type in TYPES {
+            for (data, metadata) in malformed.iter().zip(metadata.iter().cycle()) {
+                let mut bad = record(STREAM, events.len(), &Line::new(event_type, &json!({})));
+                bad.data = data.to_vec();
+                bad.metadata = metadata.to_vec();
+                events.push(bad);
+            }
 
-            let state = state_after(&[bad.clone(), after.clone()]);
-            let compared = projected_and_folded(&[bad.clone(), after.clone()]);
-            let is_odd = state["odd"]["count"].as_u64() >= Some(1);
-            let agrees = compared.is_some_and(|(projected, folded)| projected == folded);
-            assert!(is_odd || agrees, "{shown}: {state}");
+            let data = json!({ "node": "esdb-1", "order": ["esdb-1"], "nodes": [], "reasons": [] });
+            let mut not_json = record(STREAM, events.len(), &Line::new(event_type, &data));
+            not_json.is_json = false;
+            events.push(not_json);
+        }
+        assert_eq!(state_after(&events), before, "after {previous}");
 
-            let mut run = emitting_engine(CLUSTER_UPDATES);
-            for record in [&bad, &after] {
-                let done = run.process(record).unwrap_or_else(|fault| panic!("{shown}: {fault}"));
-                assert!(done.emitted.iter().all(|e| e.stream == "clusterUpdates-prod"), "{shown}: {done:?}");
+        // Each event also begins a stream of its own.
+        let mut clusters = emitting_engine(CLUSTER_UPDATES);
+        for event in &events {
+            let mut first = event.clone();
+            first.stream = format!("clusterUpdate-{}", event.id);
+            first.revision = 0;
+            for record in [event, &first] {
+                let done = clusters.process(record).unwrap();
+                assert!(done.emitted.iter().all(|e| e.stream == "clusterUpdates-prod"), "{done:?}");
             }
         }
     }
+}
+
+#[test]
+fn a_request_that_the_server_could_not_store_is_left_out() {
+    let request_with = |value: &str| {
+        let line = Line { data: format!(r#"{{"why":{value}}}"#), ..Line::new("UpdateRequested", &json!({})) };
+        state_after(&records(&[line]))["request"].clone()
+    };
+
+    let deep = format!("{}1{}", "[".repeat(60), "]".repeat(60));
+    let long = json!("x".repeat(20_000)).to_string();
+    for value in [&deep, &long, "1e999", r#""\ud83d""#, r#"{"\ud83d":1}"#] {
+        assert_eq!(request_with(value), Value::Null, "{value}");
+    }
+    assert_eq!(request_with(r#""\ud83d\ude00""#), json!({ "why": "\u{1f600}" }));
+}
+
+#[test]
+fn only_the_first_plan_adds_nodes_and_only_a_limited_number() {
+    let names = |prefix: &str| Vec::from_iter((0..1_000).map(|n| format!("{prefix}{n}")));
+    let outcomes = json!([null, { "node": "a0", "result": "x" }, { "node": "d", "result": "updated" }]);
+    let lines = [
+        Line::new("UpdatePlanned", &json!({ "order": ["x".repeat(1_000_000)] })),
+        Line::new("UpdatePlanned", &json!({ "order": names("a") })),
+        Line::new("UpdatePlanned", &json!({ "order": names("b") })),
+        Line::new("NodeUpdated", &json!({ "node": "c" })),
+        Line::new("UpdateFailed", &json!({ "nodes": outcomes })),
+        Line::new("UpdateCompleted", &json!({ "nodes": [] })),
+    ];
+
+    let state = state_after(&records(&lines));
+    let results = state["results"].as_object().unwrap();
+    assert_eq!(results.len(), 200);
+    assert!(results.iter().all(|(node, outcome)| node.starts_with('a') && outcome["result"] == "pending"));
+    assert_eq!(state["status"], "failed");
 }
 
 /// The server faults a projection whose state is larger than this.
@@ -72,26 +124,8 @@ const MAX_CLUSTERS: usize = 500;
 
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-fn oversized_events_keep_the_state_within_the_servers_limit() {
+fn huge_results_keep_the_clusters_state_within_the_servers_limit() {
     let long = "ü".repeat(120_000);
-    let request = recorded("completed").remove(0);
-
-    // Commands within the size limit, and commands over it, in an unknown field and in a known one.
-    for (field, length, is_odd) in
-        [("x", 9_000, false), ("x", 120_000, true), ("why", 1_900, false), ("why", 120_000, true)]
-    {
-        let mut run = engine(UPDATE_STATE);
-        run.process(&record(STREAM, 0, &request)).unwrap();
-        for i in 1..150 {
-            let mut waiver = json!({ "answers": 0, "check": "stopProtection", "by": "ada", "why": "x" });
-            waiver[field] = json!("ü".repeat(length));
-            run.process(&record(STREAM, i, &Line::new("CheckWaived", &waiver))).unwrap();
-        }
-
-        let state = run.state(STREAM).unwrap();
-        assert!(state.to_string().len() < STATE_SIZE_LIMIT, "{field}");
-        assert_eq!(!state["odd"].is_null(), is_odd, "{field} {length}: {}", state["odd"]);
-    }
 
     // Long results of 120 clusters. The size of their state is extrapolated to the maximum number of clusters.
     let mut run = emitting_engine(CLUSTER_UPDATES);
@@ -113,57 +147,4 @@ fn oversized_events_keep_the_state_within_the_servers_limit() {
     let state = run.state("").unwrap();
     assert!(state["clusters"]["c0"]["last"]["notRunning"][0].is_string(), "{}", state["odd"]);
     assert!(state.to_string().len() * MAX_CLUSTERS / 120 < STATE_SIZE_LIMIT, "{}", state.to_string().len());
-}
-
-#[test]
-fn a_missing_event_makes_only_its_own_stream_permanently_odd() {
-    let mut run = engine(UPDATE_STATE);
-    let lines = recorded("completed");
-
-    // Revision 5 is missing.
-    for (i, line) in lines.iter().enumerate().filter(|(i, _)| *i != 5) {
-        run.process(&record(STREAM, i, line)).unwrap();
-    }
-
-    let other = "clusterUpdate-00000000-0000-0000-0000-000000000def";
-    run.process(&record(other, 0, &lines[0])).unwrap();
-
-    // Every event from revision 6 on counts as odd.
-    let odd = json!({
-        "count": lines.len() - 6,
-        "revision": 6,
-        "type": lines[6].event_type,
-        "what": "an event is missing before it",
-    });
-    assert_eq!(run.state(STREAM).unwrap()["odd"], odd);
-    assert_eq!(run.state(other).unwrap()["odd"], Value::Null);
-    assert_eq!(run.partitions().collect::<Vec<_>>(), [STREAM, other]);
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
-
-    /// Drops, duplicates and swaps events.
-    #[test]
-    fn a_trusted_state_agrees_with_the_fold(
-        history in 0..HISTORIES.len(),
-        edits in prop::collection::vec((0..3_u8, any::<prop::sample::Index>(), any::<prop::sample::Index>()), 0..3),
-        end in any::<prop::sample::Index>(),
-    ) {
-        let mut lines = recorded(HISTORIES[history]);
-        for (kind, from, to) in edits {
-            let from = from.index(lines.len());
-            let to = to.index(lines.len());
-            match kind {
-                0 if lines.len() > 2 => drop(lines.remove(from)),
-                1 => lines.insert(to, lines[from].clone()),
-                _ => lines.swap(from, to),
-            }
-        }
-        lines.truncate(end.index(lines.len()) + 1);
-
-        if let Some((projected, folded)) = projected_and_folded(&records(&lines)) {
-            prop_assert_eq!(projected, folded);
-        }
-    }
 }

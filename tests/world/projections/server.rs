@@ -74,19 +74,17 @@ fn updated_source_code_inherits_old_states_unless_reset_first() {
         catalog.create("states", UPDATE_STATE, MAY_NOT_EMIT).unwrap();
         catalog.advance(0, &log);
         catalog.disable("states", WITH_CHECKPOINT).unwrap();
-        let old = catalog.state("states", STREAM).unwrap().unwrap();
         if is_reset {
             catalog.reset("states").unwrap();
         }
 
-        let newer = UPDATE_STATE.replace("var FORMAT = 5;", "var FORMAT = 6;");
+        let newer = UPDATE_STATE.replace("\"completed\"", "\"done\"");
         catalog.update("states", &newer, Some(MAY_NOT_EMIT)).unwrap();
         catalog.enable("states").unwrap();
         catalog.advance(0, &log);
 
         let state = catalog.state("states", STREAM).unwrap().unwrap();
-        assert_eq!(state["format"], if is_reset { 6 } else { 5 });
-        assert_eq!(state["revision"], old["revision"]);
+        assert_eq!(state["status"], if is_reset { "done" } else { "completed" });
     }
 }
 

@@ -40,7 +40,7 @@ const NESTED: [(&str, &[&str]); 2] =
     [("window", &["cron", "minutes", "timeZone"]), ("resumes", &["node", "done", "originalPriority", "spentSeconds"])];
 
 /// The names in the article's documents, each with the request's. Clients convert them before they append a request,
-/// because older workers and the projections do not read them.
+/// because older workers do not read them.
 pub const ARTICLE_NAMES: [(&str, &str); 8] = [
     ("UpdateStrategy", "strategy"),
     ("TargetInstanceType", "targetInstanceType"),

@@ -105,7 +105,7 @@ impl Update {
 }
 
 impl<'a> CurrentNode<'a> {
-    /// The current node of `state`. `update` has no events if `state` was read from a projection.
+    /// The current node of `state`.
     pub fn of(state: &'a State, update: &Update) -> Option<Self> {
         let current = state.current.as_ref()?;
         let activity = Activity::of(current);
@@ -129,15 +129,7 @@ impl<'a> CurrentNode<'a> {
 fn silent_since(state: &State, update: &Update) -> Option<Timestamp> {
     let is_silent = state.delayed.as_ref().is_some_and(|delay| means_down(&delay.reason))
         || state.parked.as_ref().is_some_and(|parked| means_down(&parked.code));
-    if !is_silent {
-        return None;
-    }
-
-    let is_projected = update.state.last.is_none();
-    match update.silence.since() {
-        None if is_projected => state.last_at,
-        since => since,
-    }
+    if is_silent { update.silence.since() } else { None }
 }
 
 fn service(state: &State, update: &Update, current: &NodeUpdate, is_silent: bool) -> Service {

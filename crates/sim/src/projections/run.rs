@@ -123,11 +123,6 @@ impl Run {
         Some(serde_json::from_str(text).unwrap_or_else(|_| Value::String(text.clone())))
     }
 
-    /// Sets the state of a partition, as a restart from a checkpoint does.
-    pub fn load(&mut self, partition: &str, state: &Value) {
-        self.states.insert(partition.to_owned(), Some(state.to_string()));
-    }
-
     /// Returns the result of a partition, if the projection produces results.
     ///
     /// # Errors
