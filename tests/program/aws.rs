@@ -306,10 +306,8 @@ fn setup_writes_the_sections_to_fill_in_if_two_vpcs_have_the_addresses() {
 }
 
 #[test]
+#[ignore = "needs an IPv6 loopback address; .ci/test runs it where it can"]
 fn nodes_that_advertise_ipv6_addresses_are_no_event_store() {
-    if std::net::TcpListener::bind("[::1]:0").is_err() {
-        return eprintln!("skipped: this machine has no IPv6 loopback address");
-    }
     let fixture = configured();
     let mut ipv6 = config(VERSION);
     ipv6.addresses.iter_mut().for_each(|address| *address = Address::new("::1", address.port));

@@ -47,13 +47,11 @@ fn every_file_can_be_a_variable_that_no_child_inherits() {
 }
 
 #[test]
+#[ignore = "needs the right to create a PID namespace; .ci/test runs it where it can"]
 fn process_one_exits_on_an_early_sigterm() {
     let fixture = Fixture::new();
     let namespace = ["--map-root-user", "--pid", "--fork", "--kill-child"];
-    if fixture.program("unshare", &namespace).args(&["true"]).outcome().0 != 0 {
-        eprintln!("skipped: this user cannot create a PID namespace");
-        return;
-    }
+    fixture.program("unshare", &namespace).args(&["true"]).run_ok();
 
     for line in [&["apply", "--target-type", "m6i.xlarge", "--yes"][..], &["watch"]] {
         // The program waits for its configuration, as long as this pipe is open.
