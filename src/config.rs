@@ -13,7 +13,9 @@ use std::time::Duration;
 use toml::{Table, Value};
 
 use self::commands::{ConfiguredCommand, Hooks};
+pub use self::login::{Login, LoginSource};
 use self::notify::Notify;
+pub use self::secret_file::SecretFile;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName};
 use crate::esdb::file;
@@ -26,7 +28,9 @@ pub(crate) mod cluster_dns;
 pub mod commands;
 mod hooks;
 mod load;
+mod login;
 pub mod notify;
+mod secret_file;
 pub(crate) mod secrets;
 mod store_override;
 pub(crate) mod text;
@@ -42,71 +46,6 @@ pub const DEFAULT_MAX_REPLICATION_DELAY: Duration = Duration::from_secs(5);
 
 /// The default number of concurrent updates across all clusters. It is one, so that a bad change hits only one cluster.
 pub const DEFAULT_MAX_CONCURRENT: usize = 1;
-
-/// A user name and password. `Debug` output omits the password.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Login {
-    /// The user name.
-    pub user: String,
-    /// The password, in plain text.
-    pub password: String,
-}
-
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Login").field("user", &self.user).field("password", &"…").finish()
-    }
-}
-
-/// The source of a user name and password.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LoginSource {
-    /// A file that contains `user:password`.
-    File(PathBuf),
-    /// Credentials that were already read from the environment.
-    Given(Login),
-}
-
-impl LoginSource {
-    /// Returns the credentials, reading the file if there is one.
-    pub fn load(&self) -> Result<Login, ConfigError> {
-        let path = match self {
-            LoginSource::Given(login) => return Ok(login.clone()),
-            LoginSource::File(path) => path,
-        };
-
-        let bad = |found: String, remedy: &str| {
-            ConfigError::one(Problem {
-                file: Some(path.clone()),
-                key: "the credentials file".into(),
-                expected: "one line `user:password`".into(),
-                found,
-                remedy: remedy.into(),
-            })
-        };
-
-        let bytes = text::read(path).map_err(|error| match error.kind() {
-            ErrorKind::FileTooLarge => bad(format!("more than {} MiB", text::MAX_FILE_MIB), "correct the path"),
-            _ => bad(
-                text::unreadable(&error),
-                file::remedy(path, "correct `credentials_file`, or create the file with mode 0600"),
-            ),
-        })?;
-        let text = text::decode(&bytes).map_err(|found| bad(found, text::REMEDY))?;
-
-        let line = text.trim_end_matches(['\r', '\n']);
-        // A user name never starts with a quote, so these quotes enclose the whole line.
-        let line = if line.starts_with(['"', '\'']) { text::unquoted(line) } else { line };
-        match line.split_once(':') {
-            Some((user, password)) if !user.is_empty() && !password.is_empty() && !line.contains('\n') => {
-                Ok(Login { user: user.to_owned(), password: password.to_owned() })
-            }
-            Some(_) | None => {
-                Err(bad("another format (not shown)".into(), "write `user:password` as the file's only line"))
-            }
-        }
-    }
-}
 
 /// The `[store]` section: the event store that holds the update streams.
 #[derive(Clone, PartialEq, Eq)]
@@ -387,7 +326,7 @@ fn store(reader: &mut ConfigReader, root: &mut Section) -> Option<Store> {
     let connection =
         section.required(reader, "connection", "a connection string, such as esdb://10.0.1.11:2113,10.0.1.12:2113");
     let ca_file = section.path(reader, "ca_file");
-    let login = section.path(reader, "credentials_file").map(LoginSource::File);
+    let login = section.secret_file(reader, "credentials_file").map(LoginSource::File);
     let max_concurrent_updates = section.positive_integer(reader, "max_concurrent_updates");
     section.end(reader);
 
@@ -432,7 +371,7 @@ fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
     let tls = section.boolean(reader, "tls").unwrap_or(true);
     check_seed_schemes(reader, &section, &seeds, tls);
     let ca_file = section.path(reader, "ca_file");
-    let login = section.path(reader, "credentials_file").map(LoginSource::File);
+    let login = section.secret_file(reader, "credentials_file").map(LoginSource::File);
 
     let allowed_types = section.strings(reader, "allowed_types").unwrap_or_default();
     let delay = section.take(reader, "max_replication_delay_seconds", "seconds, more than 0 and at most 3600", |v| {
@@ -682,6 +621,11 @@ impl Section {
         Some(reader.file.parent().unwrap_or(Path::new("")).join(path))
     }
 
+    fn secret_file(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<SecretFile> {
+        let path = self.path(reader, key)?;
+        Some(SecretFile::new(self.key(key), path))
+    }
+
     fn table(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<Section> {
         let table = self.take(reader, key, "a section", |v| v.as_table().cloned())?;
         Some(reader.section(self.key(key), table))
@@ -814,7 +758,7 @@ tls = false
         let store = config.store.as_ref().unwrap();
         assert_eq!(store.ca_file, Some(PathBuf::from("dir/ca.pem")), "relative to the file");
         assert_eq!(store.max_concurrent_updates, 3);
-        assert_eq!(store.login, Some(LoginSource::File("/etc/store.cred".into())));
+        assert_eq!(store.login, Some(LoginSource::File(SecretFile::new("store.credentials_file", "/etc/store.cred"))));
         let prod = &config.clusters[&ClusterName::from("prod")];
         assert_eq!(prod.seeds, [Address::new("10.0.1.11", 2113), Address::new("10.0.1.12", 2113)]);
         assert_eq!((prod.voters, prod.tls, prod.max_replication_delay), (Some(3), true, Duration::from_millis(2500)));
@@ -1011,19 +955,22 @@ nodes.n.instance_id = "I-0ABC"
     fn credentials_files_are_parsed_without_leaking_secrets() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("x.cred");
-        let source = LoginSource::File(path.clone());
-        assert!(
-            source
-                .load()
-                .unwrap_err()
-                .to_string()
-                .contains("x.cred: the credentials file: expected one line `user:password`")
-        );
+        let source = LoginSource::File(SecretFile::new("key", &path));
+        let missing = source.load().unwrap_err().to_string();
+        assert!(missing.starts_with("key: expected one line `user:password`"), "{missing}");
+        std::fs::write(&path, "[ci]bot:{x").unwrap();
+        assert_eq!(source.load().unwrap().user, "[ci]bot");
         std::fs::write(&path, "admin:ch:ange it\r\n").unwrap();
         assert_eq!(source.load().unwrap(), Login { user: "admin".into(), password: "ch:ange it".into() });
         std::fs::write(&path, b"\xff\xfea\0:\0b\0\r\0\n\0").unwrap();
         assert_eq!(source.load().unwrap(), Login { user: "a".into(), password: "b".into() }, "as PowerShell writes it");
-        for bad in ["topsecret", ":topsecret", "admin:", "admin:topsecret\nmore:topsecret\n"] {
+        let json = [
+            r#"{"username": "admin", "password": "topsecret""#,
+            r#"{"username": "admin:topsecret", "password": "x"}"#,
+            r#"{"username": "topsecret", "password": ""}"#,
+            r#""{\"username\": \"admin\", \"password\": \"topsecret\"}""#,
+        ];
+        for bad in ["topsecret", ":topsecret", "admin:", "admin:topsecret\nmore:topsecret\n"].into_iter().chain(json) {
             std::fs::write(&path, bad).unwrap();
             let error = source.load().unwrap_err().to_string();
             assert!(!error.contains("topsecret"), "{error}");
@@ -1052,7 +999,8 @@ nodes.n.instance_id = "I-0ABC"
         assert_eq!(load_from(&path).unwrap().clusters.len(), 2);
         std::fs::write(&path, padded((4 << 20) + 1)).unwrap();
         for path in [path.as_path(), Path::new("/dev/zero")] {
-            for error in [load_from(path).unwrap_err(), LoginSource::File(path.to_owned()).load().unwrap_err()] {
+            let login = LoginSource::File(SecretFile::new("key", path));
+            for error in [load_from(path).unwrap_err(), login.load().unwrap_err()] {
                 assert!(error.to_string().contains("found more than 4 MiB"), "{error}");
             }
         }

@@ -44,6 +44,8 @@ pub struct Configured {
     pub aws: BTreeMap<ClusterName, AwsEnvironment>,
     /// The clusters that have `allow_writes`, or whose user has consented at the keyboard.
     pub writable: Mutex<BTreeSet<ClusterName>>,
+    /// Whether this process only validates requests for a worker, which has other variables.
+    pub is_client: bool,
 }
 
 fn refused(found: String, wanted: String, remedy: &str) -> Reason {
@@ -63,6 +65,7 @@ impl Configured {
             clients: BTreeMap::new(),
             aws: aws.collect(),
             writable: Mutex::new(writable.map(|(name, _)| name.clone()).collect()),
+            is_client: false,
         }
     }
 
@@ -92,6 +95,13 @@ impl Configured {
             if !is_allowed_value(value, pattern) {
                 return Err(refused_value(name, value, pattern));
             }
+        }
+
+        if !self.is_client
+            && let Some(unset) = command.unset_variable()
+        {
+            let found = format!("command `{}` cannot run, because {unset}", run.command);
+            return Err(refused(found, "a value for each `env:` in its `environment`".into(), &unset.remedy()));
         }
         Ok(command)
     }
@@ -164,7 +174,13 @@ impl Commands for Configured {
             }
             Ok(command) => {
                 let mut secrets = Secrets::default();
-                command.environment.iter().for_each(|(name, value)| secrets.add_value(name, value));
+                for (name, value) in &command.environment {
+                    if command.inherited.contains_key(name) {
+                        secrets.add_inherited_value(name, value);
+                    } else {
+                        secrets.add_value(name, value);
+                    }
+                }
 
                 let mut command = command.clone();
                 if let Some(aws) = self.aws.get(&job.cluster) {
@@ -211,6 +227,7 @@ mod tests {
             restarts: false,
             arguments: BTreeMap::from([("version".into(), Regex::new("^(?:[0-9.]+)$").unwrap())]),
             environment: BTreeMap::from([("PATH".into(), "/usr/bin:/bin".into())]),
+            inherited: BTreeMap::new(),
             timeout: Duration::from_secs(seconds),
             keep_output: true,
             restart: RestartPolicy::default(),

@@ -50,7 +50,8 @@ impl KnownCommands {
     pub fn of_client(config: &Config) -> Self {
         let clusters =
             if config.commands.is_empty() { BTreeSet::new() } else { config.clusters.keys().cloned().collect() };
-        Self { commands: Arc::new(Configured::of(config)), clusters, expects_a_worker: config.standing_worker }
+        let commands = Arc::new(Configured { is_client: true, ..Configured::of(config) });
+        Self { commands, clusters, expects_a_worker: config.standing_worker }
     }
 
     /// Why `apply` cannot run the spec's command, unless a standing worker may run it.
@@ -71,7 +72,7 @@ impl KnownCommands {
             Reason::of(Code::COMMAND_UNKNOWN, undefined(command), "a configured command", remedy)
         } else {
             let found = format!("this machine cannot run the command `{command}`: {}", self.missing_program(command)?);
-            Reason::of(Code::COMMAND_REFUSED, found, "a program that exists", "see what it needs: esdb-rollout doctor")
+            Reason::of(Code::COMMAND_REFUSED, found, "a command that can run", "see what it needs: esdb-rollout doctor")
         };
         Heartbeats::new(Some(cluster.clone()), clock.now()).finds_none_recently(log).await.then_some(refusal)
     }
@@ -100,7 +101,7 @@ impl KnownCommands {
         Some(format!("warning: {found}, so the request will be rejected, unless another worker defines it ({page})"))
     }
 
-    /// A warning for the spec's command and for each hook, if this machine lacks a program that it needs.
+    /// A warning for the spec's command and for each hook, if this machine lacks a program or variable for it.
     pub fn missing_programs(&self, spec: &Spec, cluster: &ClusterName) -> Vec<String> {
         let mut used = BTreeSet::new();
         if let Operation::Run(run) = &spec.operation {
@@ -124,6 +125,10 @@ impl KnownCommands {
     /// What this machine lacks to run a configured command. A hook may be a URL instead.
     fn missing_program(&self, name: &str) -> Option<String> {
         let command = self.commands.commands.get(name)?;
+        if let Some(unset) = command.unset_variable() {
+            return Some(unset.to_string());
+        }
+
         match Launcher::find(command) {
             Err(missing) => Some(missing.to_string()),
             Ok(_) if lacks_interpreter(command) => Some("its script's interpreter is missing".to_owned()),

@@ -1,6 +1,7 @@
 //! The `[commands.NAME]` sections: commands that a worker runs for a request or as a hook.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use regex_lite::Regex;
@@ -9,6 +10,7 @@ use toml::Value;
 pub use super::hooks::Hooks;
 use super::{ConfigReader, Section, non_empty_string, seconds};
 use crate::domain::ids::ClusterName;
+use crate::esdb::file;
 
 /// The default `PATH` of a command. The AWS CLI's installer puts `aws` in `/usr/local/bin`, and the snap package puts
 /// it in `/snap/bin`. Homebrew uses `/opt/homebrew/bin` on Apple silicon.
@@ -22,7 +24,7 @@ pub(crate) const DEFAULT_PATH: &str = if cfg!(target_os = "macos") {
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// A `[commands.NAME]` section.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ConfiguredCommand {
     /// The program, then its arguments.
     pub line: Vec<String>,
@@ -34,6 +36,9 @@ pub struct ConfiguredCommand {
     pub arguments: BTreeMap<String, Regex>,
     /// The command's environment, apart from the `ESDB_ROLLOUT_*` variables and the cluster's AWS settings.
     pub environment: BTreeMap<String, String>,
+    /// For each name whose configured value is `env:VARIABLE`, that variable. `environment` has the name only if this
+    /// process has a value for the variable.
+    pub inherited: BTreeMap<String, String>,
     /// The time after which the command is terminated.
     pub timeout: Duration,
     /// Whether the last lines of output are stored in the update's history.
@@ -45,6 +50,42 @@ pub struct ConfiguredCommand {
 impl ConfiguredCommand {
     pub(crate) fn may_run_on(&self, cluster: &ClusterName) -> bool {
         self.clusters.is_empty() || self.clusters.contains(cluster)
+    }
+
+    /// Adds the values of the inherited variables to the environment.
+    pub(super) fn read_variables(&mut self) {
+        for (name, variable) in &self.inherited {
+            // CI systems turn a secret that does not exist into an empty variable.
+            if let Ok(value) = std::env::var(variable)
+                && !value.is_empty()
+            {
+                self.environment.insert(name.clone(), value);
+            }
+        }
+    }
+
+    /// The first variable that the command inherits, and this process lacks.
+    pub(crate) fn unset_variable(&self) -> Option<UnsetVariable<'_>> {
+        let (_, variable) = self.inherited.iter().find(|(name, _)| !self.environment.contains_key(*name))?;
+        Some(UnsetVariable(variable))
+    }
+}
+
+/// Omits the environment and the arguments, which may be secret.
+impl fmt::Debug for ConfiguredCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ConfiguredCommand").field("program", &self.line.first()).finish_non_exhaustive()
+    }
+}
+
+/// A variable without which a command cannot run.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the variable {0} is empty or not set")]
+pub(crate) struct UnsetVariable<'a>(&'a str);
+
+impl UnsetVariable<'_> {
+    pub fn remedy(self) -> String {
+        format!("set {} for the worker or `apply`, and start that again", self.0)
     }
 }
 
@@ -86,7 +127,7 @@ fn command(
     let declared = restarts(reader, &mut section);
     let clusters = allowed_clusters(reader, &mut section, known_clusters);
     let arguments = argument_patterns(reader, &mut section);
-    let environment = environment(reader, &mut section);
+    let (environment, inherited) = split_inherited(environment(reader, &mut section));
     let timeout = bounded_seconds(reader, &mut section, "timeout_seconds").unwrap_or(DEFAULT_TIMEOUT);
     let keep_output = section.boolean(reader, "keep_output").unwrap_or(true);
     section.end(reader);
@@ -94,7 +135,17 @@ fn command(
     // An invalid command is dropped only now, so that all of its errors are reported.
     let DeclaredRestart { restarts, policy } = declared?;
     let line = line?;
-    Some(ConfiguredCommand { line, clusters, restarts, arguments, environment, timeout, keep_output, restart: policy })
+    Some(ConfiguredCommand {
+        line,
+        clusters,
+        restarts,
+        arguments,
+        environment,
+        inherited,
+        timeout,
+        keep_output,
+        restart: policy,
+    })
 }
 
 fn command_line(reader: &mut ConfigReader, section: &mut Section) -> Option<Vec<String>> {
@@ -147,6 +198,19 @@ fn environment(reader: &mut ConfigReader, section: &mut Section) -> BTreeMap<Str
         section.take(reader, "environment", "a string for each variable", string_table).unwrap_or_default();
     environment.entry("PATH".into()).or_insert_with(|| DEFAULT_PATH.into());
     environment
+}
+
+/// Separates the literal values from those that name a variable. The second map has that variable as its value.
+fn split_inherited(configured: BTreeMap<String, String>) -> (BTreeMap<String, String>, BTreeMap<String, String>) {
+    let mut literal = BTreeMap::new();
+    let mut inherited = BTreeMap::new();
+    for (name, value) in configured {
+        match file::variable(value.as_ref()) {
+            Some(variable) => inherited.insert(name, variable.to_owned()),
+            None => literal.insert(name, value),
+        };
+    }
+    (literal, inherited)
 }
 
 fn bounded_seconds(reader: &mut ConfigReader, section: &mut Section, key: &'static str) -> Option<Duration> {

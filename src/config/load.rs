@@ -20,12 +20,25 @@ impl Config {
         let mut config = match text::read(&path) {
             Ok(bytes) => Self::decode(&path, &bytes)?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
+            // That is the configuration itself, which may contain a password.
+            Err(_) if path.to_string_lossy().contains('\n') => {
+                return Err(ConfigError::one(Problem {
+                    file: None,
+                    key: "--config or ESDB_ROLLOUT_CONFIG".into(),
+                    expected: "a path".into(),
+                    found: "several lines (not shown)".into(),
+                    remedy: "put that text into a file, or into a variable that you name as env:NAME".into(),
+                }));
+            }
             Err(error) => {
                 let remedy =
                     "correct --config or ESDB_ROLLOUT_CONFIG, or write a new file with `esdb-rollout setup ADDRESS`";
                 return Err(ConfigError::read_failed(&path, &error, file::remedy(&path, remedy)));
             }
         };
+        for command in config.commands.values_mut() {
+            command.read_variables();
+        }
         apply_overrides(&mut config, overrides)?;
         Ok(config)
     }
@@ -34,7 +47,19 @@ impl Config {
     fn decode(file: &Path, bytes: &[u8]) -> Result<Self, ConfigError> {
         let text =
             text::decode(bytes).map_err(|found| ConfigError::unreadable_file(file, "text", found, text::REMEDY))?;
-        Self::parse(file, &text)
+        let parsed = Self::parse(file, &text);
+
+        // Without its line breaks, a configuration may be valid TOML, in which a comment has swallowed the rest.
+        let is_usable = parsed.as_ref().is_ok_and(|config| config.store.is_some() || !config.clusters.is_empty());
+        if !is_usable
+            && text.trim().lines().count() == 1
+            && text.contains('#')
+            && let Some(remedy) = file::text_remedy(file)
+        {
+            let found = "a single line with a comment".to_owned();
+            return Err(ConfigError::unreadable_file(file, "TOML", found, &remedy));
+        }
+        parsed
     }
 
     /// Parses the text of a configuration file. Paths in it are relative to the file.
@@ -63,6 +88,7 @@ impl Config {
 
         notify.hidden_variables = reader.file_variables;
         notify.hide(file);
+        notify.masked_variables = commands.values().flat_map(|command| command.inherited.values().cloned()).collect();
         Ok(Self { file: Some(file.to_owned()), store, clusters, notify, commands, standing_worker })
     }
 }
@@ -77,6 +103,6 @@ fn syntax_error(file: &Path, text: &str, error: &toml::de::Error) -> ConfigError
         key: format!("line {line}"),
         expected: "TOML".into(),
         found: format!("a syntax error ({})", error.message()),
-        remedy: "correct that line".into(),
+        remedy: file::with_text_remedy(file, "correct that line"),
     })
 }

@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::commands::string_table;
-use super::{ConfigReader, Section};
+use super::{ConfigReader, SecretFile, Section};
 use crate::domain::ids::ClusterName;
 
 /// A type of notification that a channel can subscribe to.
@@ -48,22 +48,22 @@ pub enum Way {
         /// Additional HTTP headers.
         headers: BTreeMap<String, String>,
         /// The file whose contents replace `{secret}` in the URL and the headers.
-        secret_file: Option<PathBuf>,
+        secret_file: Option<SecretFile>,
     },
     /// Posts to a Slack incoming webhook.
     Slack {
         /// The file that contains the webhook URL.
-        url_file: PathBuf,
+        url_file: SecretFile,
     },
     /// Posts to a Microsoft Teams Workflows webhook.
     Teams {
         /// The file that contains the webhook URL.
-        url_file: PathBuf,
+        url_file: SecretFile,
     },
     /// Posts to the PagerDuty Events API v2.
     PagerDuty {
         /// The file that contains the integration key.
-        key_file: PathBuf,
+        key_file: SecretFile,
         /// The API URL. Defaults to the US service region.
         url: Option<String>,
     },
@@ -104,6 +104,8 @@ pub struct Notify {
     pub heartbeat: Option<String>,
     /// The variables that hold files. They may be secret, so a channel's program does not inherit them.
     pub hidden_variables: BTreeSet<String>,
+    /// The variables that commands get. A channel's program may need them too, so they are only masked in its output.
+    pub masked_variables: BTreeSet<String>,
 }
 
 impl Notify {
@@ -145,7 +147,7 @@ fn address(reader: &mut ConfigReader, section: &mut Section, key: &'static str) 
 pub(super) fn read(reader: &mut ConfigReader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Notify {
     let receivers = receivers(reader, root, clusters);
     let heartbeat = heartbeat(reader, root);
-    Notify { receivers, heartbeat, hidden_variables: BTreeSet::new() }
+    Notify { receivers, heartbeat, ..Notify::default() }
 }
 
 fn receivers(reader: &mut ConfigReader, root: &mut Section, clusters: &BTreeSet<ClusterName>) -> Vec<ReceiverConfig> {
@@ -254,9 +256,9 @@ fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
         line.filter(|line| line.first().is_some_and(|program| !program.is_empty()))
     });
     let webhook = address(reader, section, "webhook");
-    let slack = section.path(reader, "slack_url_file");
-    let teams = section.path(reader, "teams_url_file");
-    let pagerduty = section.path(reader, "pagerduty_key_file");
+    let slack = section.secret_file(reader, "slack_url_file");
+    let teams = section.secret_file(reader, "teams_url_file");
+    let pagerduty = section.secret_file(reader, "pagerduty_key_file");
 
     if given.len() != 1 {
         let found = if given.is_empty() { "none".to_owned() } else { given.join(" and ") };
@@ -272,7 +274,7 @@ fn way(reader: &mut ConfigReader, section: &mut Section) -> Option<Way> {
     match given.first() {
         Some(&"webhook") => {
             let headers = section.take(reader, "headers", "a table of header names and string values", string_table);
-            let secret_file = section.path(reader, "secret_file");
+            let secret_file = section.secret_file(reader, "secret_file");
             Some(Way::Webhook { url: webhook?, headers: headers.unwrap_or_default(), secret_file })
         }
         Some(&"pagerduty_key_file") => {
@@ -331,7 +333,7 @@ url = "https://hc-ping.com/1234"
         let Way::Webhook { headers, secret_file, .. } = &notify.receivers[1].way else { panic!("{notify:?}") };
         assert_eq!(
             (headers["X-Team"].as_str(), secret_file),
-            ("db", &Some("dir/hook.secret".into())),
+            ("db", &Some(SecretFile::new("notify[2].secret_file", "dir/hook.secret"))),
             "relative to the file"
         );
         assert!(

@@ -32,6 +32,16 @@ impl Secrets {
         }
     }
 
+    /// Adds a value that the configuration takes from the worker's environment. It is masked even if it is short.
+    pub fn add_inherited_value(&mut self, name: &str, value: &str) {
+        self.add_value(name, value);
+
+        let whole = value.trim();
+        if !SPARED.contains(&name) && !whole.is_empty() {
+            self.add_of_any_length(whole);
+        }
+    }
+
     /// Adds the password of a variable that has a proxy's URL.
     pub fn add_proxy_password(&mut self, name: &str, value: &str) {
         if !name.to_ascii_uppercase().ends_with("_PROXY") {
@@ -49,10 +59,14 @@ impl Secrets {
 
     fn add(&mut self, secret: &str) {
         if secret.chars().count() >= MIN_CHARS {
-            self.0.push(secret.to_owned());
-            // A shell's trace prints a quote like this.
-            self.0.push(secret.replace('\'', r"'\''"));
+            self.add_of_any_length(secret);
         }
+    }
+
+    fn add_of_any_length(&mut self, secret: &str) {
+        self.0.push(secret.to_owned());
+        // A shell's trace prints a quote like this.
+        self.0.push(secret.replace('\'', r"'\''"));
     }
 
     /// The length of the longest secret, in bytes.

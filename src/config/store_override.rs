@@ -40,21 +40,24 @@ fn is_as_safe(connection: &str, configured: &Store) -> bool {
     // Only the store's own nodes have certificates from its CA, under whatever name they are reached.
     let is_vouched_for = verifies(&file) && configured.ca_file.is_some();
     let is_configured = |host: &str| file.hosts().iter().any(|known| known.host.eq_ignore_ascii_case(host));
-    is_vouched_for || given.hosts().iter().any(|address| is_configured(&address.host))
+    // The client may send the login to any of the hosts.
+    is_vouched_for || given.hosts().iter().all(|address| is_configured(&address.host))
 }
 
-/// This build connects to no event store.
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::LoginSource;
+    use crate::config::{LoginSource, SecretFile};
 
     #[test]
     fn the_configured_login_goes_only_to_the_same_store_with_the_same_protection() {
         // The file's hosts and options, whether it has `ca_file`, the override, and whether that gets the login.
         let table = [
             ("a:1,b:1", true, "localhost:9", true),
-            ("a:1,b:1", false, "B:2,c:1", true),
+            ("a:1,b:1", true, "c:1,a:1", true),
+            ("a:1,b:1", false, "B:2,a:1", true),
+            ("a:1,b:1", false, "c:1,a:1", false),
+            ("a:1?tls=false", true, "a:1,c:1?tls=false", false),
             ("a:1?tls=false", false, "a:2?tls=false", true),
             ("a:1?tls=false", false, "a:1", true),
             ("a:1,b:1", false, "c:1", false),
@@ -68,7 +71,7 @@ mod tests {
         for (file, has_ca_file, given, gets_login) in table {
             let mut configured = store_at(&format!("esdb://{file}"), None);
             configured.ca_file = has_ca_file.then(|| "ca.pem".into());
-            configured.login = Some(LoginSource::File("store.cred".into()));
+            configured.login = Some(LoginSource::File(SecretFile::new("key", "store.cred")));
 
             let store = store_at(&format!("esdb://{given}"), Some(configured));
             assert_eq!(store.login.is_some(), gets_login, "{file} to {given}");

@@ -1,8 +1,11 @@
 //! The command channel: runs a user's program with the message as JSON on stdin, and its main fields in environment
 //! variables.
+//!
+//! The program inherits secrets that it may print. Its output is therefore only logged, and is no part of an error,
+//! which `notify test` stores.
 
 use std::collections::BTreeSet;
-use std::process::{Output, Stdio};
+use std::process::{ExitStatus, Output, Stdio};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -17,7 +20,7 @@ use crate::views::plain;
 /// The program is killed after this time.
 const TIMEOUT: Duration = Duration::from_secs(25);
 
-/// The maximum characters of the program's output in an error message.
+/// The maximum characters of the program's output in the log.
 const OUTPUT_MAX: usize = 300;
 
 /// Runs a program for each message.
@@ -25,6 +28,7 @@ pub(super) struct CommandReceiver {
     /// The program, followed by its arguments.
     pub line: Vec<String>,
     pub hidden_variables: BTreeSet<String>,
+    pub masked_variables: BTreeSet<String>,
 }
 
 fn variables(message: &Message) -> [(&'static str, String); 8] {
@@ -41,22 +45,42 @@ fn variables(message: &Message) -> [(&'static str, String); 8] {
     ]
 }
 
-/// The last non-empty line of a program's output, masked, sanitised and truncated.
-fn last_line(output: &[u8]) -> String {
-    let mut secrets = Secrets::default();
-    for (name, value) in std::env::vars_os() {
-        secrets.add_proxy_password(&name.to_string_lossy(), &value.to_string_lossy());
+impl CommandReceiver {
+    /// The last non-empty line of a program's output, masked, sanitised and truncated.
+    fn last_line(&self, output: &[u8]) -> String {
+        let mut secrets = Secrets::default();
+        for (name, value) in std::env::vars_os() {
+            let name = name.to_string_lossy();
+            let value = value.to_string_lossy();
+            secrets.add_proxy_password(&name, &value);
+            if self.masked_variables.contains(&*name) {
+                secrets.add_inherited_value(&name, &value);
+            }
+        }
+
+        let text = secrets.mask(output, 0);
+        let last = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
+        plain(last).chars().take(OUTPUT_MAX).collect()
     }
 
-    let text = secrets.mask(output, 0);
-    let last = text.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
-    plain(last).chars().take(OUTPUT_MAX).collect()
+    /// Logs the output of a program that has failed, and returns an error without it.
+    fn report_failure(&self, program: &str, output: &Output, message: &Message) -> NotTaken {
+        let last_line = self.last_line(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
+        tracing::warn!(program, output = last_line, "a notification channel's program failed");
+
+        let exit = describe_exit(program, output.status);
+        match &message.worker {
+            Some(worker) if message.test => NotTaken::later(format!("{exit}; see the log of worker {worker}")),
+            _ => NotTaken::later(exit),
+        }
+    }
 }
 
-fn describe_failure(program: &str, output: &Output) -> String {
-    let detail = last_line(if output.stderr.is_empty() { &output.stdout } else { &output.stderr });
-    let detail = if detail.is_empty() { detail } else { format!(": {detail}") };
-    format!("{program} failed with {}{detail}", output.status)
+fn describe_exit(program: &str, status: ExitStatus) -> String {
+    match status.code() {
+        Some(code) => format!("{program} exited with code {code}"),
+        None => format!("{program} failed with {status}"),
+    }
 }
 
 #[async_trait]
@@ -90,8 +114,8 @@ impl Receiver for CommandReceiver {
             output
         };
         match tokio::time::timeout(TIMEOUT, run).await {
-            Ok(Ok(output)) if output.status.success() => Ok(format!("{program} exited with code 0")),
-            Ok(Ok(output)) => Err(NotTaken::later(describe_failure(program, &output))),
+            Ok(Ok(output)) if output.status.success() => Ok(describe_exit(program, output.status)),
+            Ok(Ok(output)) => Err(self.report_failure(program, &output, message)),
             Ok(Err(error)) => Err(NotTaken::later(format!("{program}: {error}"))),
             Err(_) => Err(NotTaken::later(format!("{program} timed out after {} s", TIMEOUT.as_secs()))),
         }

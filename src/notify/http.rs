@@ -1,7 +1,6 @@
 //! The HTTP channels: webhooks, Slack, Microsoft Teams and PagerDuty.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,7 +15,7 @@ use super::message::Message;
 use super::payloads::{PAGERDUTY, pagerduty, slack, teams};
 use super::receiver::{NotTaken, Receiver, without_incident};
 use crate::config::notify::{AN_ADDRESS, host, is_address};
-use crate::config::text;
+use crate::config::{SecretFile, text};
 use crate::domain::excerpt::excerpt;
 use crate::views::plain;
 
@@ -50,10 +49,10 @@ pub(super) fn error_chain(error: reqwest::Error) -> String {
 
 /// The service to post to, and its settings.
 pub(super) enum Service {
-    Webhook { url: String, headers: BTreeMap<String, String>, secret_file: Option<PathBuf> },
-    Slack { url_file: PathBuf },
-    Teams { url_file: PathBuf },
-    PagerDuty { key_file: PathBuf, url: Option<String> },
+    Webhook { url: String, headers: BTreeMap<String, String>, secret_file: Option<SecretFile> },
+    Slack { url_file: SecretFile },
+    Teams { url_file: SecretFile },
+    PagerDuty { key_file: SecretFile, url: Option<String> },
 }
 
 /// Delivers messages with HTTP POST requests.
@@ -63,9 +62,9 @@ pub(super) struct HttpReceiver {
 }
 
 /// Reads a secret from a one-line file. The file is read for every request, so rotating a secret needs no restart.
-fn secret(file: &Path) -> Result<String, NotTaken> {
-    let bad = |found: String| NotTaken::later(format!("{}: {found}", file.display()));
-    let bytes = text::read(file).map_err(|error| bad(error.to_string()))?;
+fn secret(file: &SecretFile) -> Result<String, NotTaken> {
+    let bad = |found: String| NotTaken::later(format!("{file}: {found}"));
+    let bytes = text::read(file.path()).map_err(|error| bad(format!("{error}; {}", file.remedy())))?;
     let text = text::decode(&bytes).map_err(|found| bad(format!("{found}; {}", text::REMEDY)))?;
     match text.trim() {
         "" => Err(bad("expected one line with the secret, but the file is empty".into())),
@@ -77,10 +76,10 @@ fn secret(file: &Path) -> Result<String, NotTaken> {
 }
 
 /// Reads a URL from a one-line file. Errors omit the content, because even an invalid URL may be secret.
-fn secret_address(file: &Path) -> Result<String, NotTaken> {
+fn secret_address(file: &SecretFile) -> Result<String, NotTaken> {
     let line = secret(file)?;
     if !is_address(&line) {
-        let found = format!("{}: expected {AN_ADDRESS}, found other text (not shown)", file.display());
+        let found = format!("{file}: expected {AN_ADDRESS}, found other text (not shown)");
         return Err(NotTaken::later(found));
     }
     Ok(line)
@@ -113,7 +112,7 @@ impl HttpReceiver {
     fn delivery(&self, message: &Message) -> Result<Delivery, NotTaken> {
         match &self.service {
             Service::Webhook { url, headers, secret_file } => {
-                let secret = secret_file.as_deref().map(secret).transpose()?;
+                let secret = secret_file.as_ref().map(secret).transpose()?;
                 let request = self.webhook_request(url, headers, secret.as_deref(), message)?;
                 Ok(Delivery { requests: vec![request], host: host(url).to_owned(), secret })
             }
@@ -292,7 +291,7 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn an_endless_secret_file_is_refused() {
-        let error = secret(Path::new("/dev/zero")).unwrap_err().to_string();
+        let error = secret(&SecretFile::new("key", "/dev/zero")).unwrap_err().to_string();
         assert!(error.contains("4 MiB"), "{error}");
     }
 
@@ -318,7 +317,8 @@ mod tests {
             let router = axum::Router::new().fallback(async move || response);
             tokio::spawn(async { axum::serve(listener, router).await });
 
-            let pagerduty = Service::PagerDuty { key_file: key_file.path().to_owned(), url: Some(url.clone()) };
+            let pagerduty =
+                Service::PagerDuty { key_file: SecretFile::new("key", key_file.path()), url: Some(url.clone()) };
             let webhook = Service::Webhook { url, headers: BTreeMap::new(), secret_file: None };
             for (service, is_retried) in [(pagerduty, names_the_key), (webhook, false)] {
                 let client = Client::builder().no_proxy().build().unwrap();

@@ -111,7 +111,11 @@ pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
     let receiver_for = |way: &Way| -> Arc<dyn Receiver> {
         let service = match way.clone() {
             Way::Command(line) => {
-                return Arc::new(command::CommandReceiver { line, hidden_variables: notify.hidden_variables.clone() });
+                return Arc::new(command::CommandReceiver {
+                    line,
+                    hidden_variables: notify.hidden_variables.clone(),
+                    masked_variables: notify.masked_variables.clone(),
+                });
             }
             Way::Webhook { url, headers, secret_file } => Service::Webhook { url, headers, secret_file },
             Way::Slack { url_file } => Service::Slack { url_file },

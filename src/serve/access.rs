@@ -20,7 +20,7 @@ use sha2::{Digest, Sha256};
 
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use crate::config::text;
+use crate::config::{SecretFile, text};
 
 /// Minimum token length. Sixteen random characters cannot be guessed.
 const MIN_TOKEN_LEN: usize = 16;
@@ -64,15 +64,10 @@ impl Access {
             ));
         };
 
-        let file = path.display();
-        let bytes = text::read(path).map_err(|e| {
-            format!(
-                "--tokens {file}: cannot read the file: {e}; provide a token file that only the worker's user can \
-                 read"
-            )
-        })?;
-        let text = text::decode(&bytes).map_err(|found| format!("--tokens {file}: {found}; {}", text::REMEDY))?;
-        let tokens = parse_tokens(&text).map_err(|error| format!("--tokens {file}: {error}"))?;
+        let file = SecretFile::new("--tokens", path);
+        let bytes = text::read(path).map_err(|e| format!("{file}: cannot read the file: {e}; {}", file.remedy()))?;
+        let text = text::decode(&bytes).map_err(|found| format!("{file}: {found}; {}", text::REMEDY))?;
+        let tokens = parse_tokens(&text).map_err(|error| file.invalid_contents(&error))?;
         Ok(Self { tokens })
     }
 
@@ -135,6 +130,10 @@ fn parse_tokens(text: &str) -> Result<Vec<Token>, String> {
             let all = Permission::ALL.map(Permission::name).join(", ");
             return Err(format!("line {number} has missing or unknown permissions (valid: {all}); {EXAMPLE}"));
         };
+        // Both are left over from a quoted or escaped file, so the token's owner would send another text.
+        if token.ends_with(['"', '\'', '`']) || token.contains(r"\n") {
+            return Err(format!(r"the token on line {number} ends with a quote, or contains \n; {EXAMPLE}"));
+        }
         if token.len() < MIN_TOKEN_LEN {
             return Err(format!(
                 "the token on line {number} is shorter than {MIN_TOKEN_LEN} characters; generate one with: openssl \
@@ -262,6 +261,8 @@ mod tests {
             ("ada 0123456789abcdef", "line 1 has missing or unknown permissions"),
             ("ada steer,admin 0123456789abcdef", "line 1 has missing or unknown permissions"),
             ("ada 0123456789abcdef steer", "line 1 has missing or unknown permissions"),
+            ("'ada steer 0123456789abcdef'", "line 1 ends with a quote"),
+            (r"ada steer 0123456789abcdef\n", r"contains \n"),
             ("\nada steer short", "line 2 is shorter"),
             ("ada steer 0123456789abcdef\nbob look 0123456789abcdef", "line 2 is a duplicate"),
         ];

@@ -59,7 +59,7 @@ pub struct ServeArgs {
     pub listen: Option<SocketAddr>,
     /// File of access tokens, one per line with a name and permissions, such as `ada steer,start,approve TOKEN`.
     /// Required unless --listen is a loopback address
-    #[arg(long, value_name = "FILE", env = "ESDB_ROLLOUT_TOKENS")]
+    #[arg(long, value_name = "FILE", env = "ESDB_ROLLOUT_TOKENS", hide_env_values = true)]
     pub tokens: Option<PathBuf>,
 }
 

@@ -30,6 +30,7 @@ mod processes;
 mod projections;
 mod rehearse;
 mod schedule;
+mod secrets;
 mod service;
 mod setup;
 mod shapes;

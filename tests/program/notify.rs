@@ -413,7 +413,7 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
         "410 Gone: channel_is_archived",
         "400 Bad Request",
         "routing_key",
-        "hook.secret: No such file",
+        "notify[2].secret_file: No such file",
         "teams.url: expected a URL",
     ] {
         assert!(shown.contains(expected), "{expected}\n{shown}");

@@ -301,7 +301,7 @@ fn a_secure_cluster_needs_its_ca_and_an_operator() {
     assert!(!text.contains(&password), "{output}{text}");
     let secret = fixture.path("esdb-rollout.cred");
     assert_eq!(fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
-    assert_eq!(LoginSource::File(secret.into()).load().unwrap().password, password);
+    assert_eq!(LoginSource::File(config::SecretFile::new("key", secret)).load().unwrap().password, password);
 
     // `doctor` reports the missing grant, which an admin does not need.
     let no_read_all = "failed store permissions*esdb-rollout init --worker-user worker";

@@ -25,6 +25,23 @@ pub fn remedy<'a>(path: &Path, for_a_file: &'a str) -> &'a str {
     if variable(path).is_some() { "set that variable to the file's contents" } else { for_a_file }
 }
 
+/// The remedy for invalid contents, if `path` is a variable. Tools often alter a file on its way into one.
+pub fn text_remedy(path: &Path) -> Option<String> {
+    let name = variable(path)?;
+    Some(format!(
+        "the variable {name} must hold the file's own text, with real line breaks, and without quotes, indentation or \
+         base64"
+    ))
+}
+
+/// `message` about invalid contents, followed by the [`text_remedy`] if there is one.
+pub fn with_text_remedy(path: &Path, message: &str) -> String {
+    match text_remedy(path) {
+        Some(remedy) => format!("{message}; {remedy}"),
+        None => message.to_owned(),
+    }
+}
+
 fn value(name: &str) -> io::Result<Vec<u8>> {
     match std::env::var_os(name).map(OsString::into_vec) {
         Some(value) if !value.is_empty() => Ok(value),

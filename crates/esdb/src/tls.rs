@@ -55,8 +55,16 @@ fn read(path: &Path) -> Result<RootCertStore, ClientConfigError> {
         return Err(bad("UTF-16, or a byte-order mark".into(), "save it as plain ASCII, or as UTF-8 without a mark"));
     }
 
+    // After a quote, they also skip the first certificate of a bundle.
+    if let [b'"' | b'\'', b'-', ..] = bytes.trim_ascii_start()
+        && let Some(remedy) = file::text_remedy(path)
+    {
+        return Err(bad("text in quotes".into(), &remedy));
+    }
+
     let remedy = "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----), not its key; openssl converts \
                   DER, PKCS#7 and PKCS#12 files";
+    let remedy = &file::with_text_remedy(path, remedy);
     // The parser's error can quote a line, which may be that of a key.
     let certificates = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
     let certificates = certificates.map_err(|_| bad("invalid PEM".into(), remedy))?;

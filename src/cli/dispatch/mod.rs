@@ -195,6 +195,7 @@ fn start_logging(command: &CliCommand, is_control: bool) -> Result<(), Failure> 
         CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS),
         CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY),
         CliCommand::Rehearse(args) => log_lines::begin(LogFormat::Text, args.log_filter()),
+        CliCommand::Notify(_) => log_lines::begin(LogFormat::Text, log_lines::OF_NOTIFY),
         CliCommand::Sim(_) => log_lines::begin(LogFormat::Text, "warn"),
         _ if is_control => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY),
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS),

@@ -13,6 +13,9 @@ use crate::cli::output::log_format::LogFormat;
 /// The default filter for client commands. The libraries' retry messages would drown out the command's own output.
 pub const OF_COMMANDS: &str = "esdb_rollout=error";
 
+/// The default filter for `notify test`. It adds the output of a channel's program that this command has run itself.
+pub const OF_NOTIFY: &str = "esdb_rollout=error,esdb_rollout::notify::command=warn";
+
 /// The default filter for a worker. It excludes the EventStoreDB client, which logs every lost connection as an error.
 /// The worker itself logs what a lost connection means for an update. At `info`, `aws_config` logs access key ids.
 pub const OF_WORKERS: &str = "info,eventstore=off,aws_config=warn";

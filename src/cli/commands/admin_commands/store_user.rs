@@ -7,7 +7,7 @@ use crate::app::failure::Failure;
 use crate::cli::commands::grant::Grant;
 use crate::cli::queries::read_all::{self, WRONG_CREDENTIALS};
 use crate::cli::wire;
-use crate::config::{Config, LoginSource};
+use crate::config::{Config, LoginSource, SecretFile};
 use crate::domain::ids::ClusterName;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::EventLog;
@@ -19,7 +19,7 @@ const CONNECTION_NAME: &str = "esdb-rollout";
 pub(super) fn connect(config: &Config, file: Option<&Path>) -> Result<EventStoreLog, Failure> {
     let mut config = config.clone();
     if let (Some(store), Some(file)) = (&mut config.store, file) {
-        store.login = Some(LoginSource::File(file.to_owned()));
+        store.login = Some(LoginSource::File(SecretFile::new("--credentials-file", file)));
     }
     wire::store(&config, CONNECTION_NAME)
 }

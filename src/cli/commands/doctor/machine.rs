@@ -7,7 +7,7 @@ use std::path::Path;
 use super::findings::Findings;
 use super::subject::Subject;
 use crate::config::notify::Way;
-use crate::config::{Config, LoginSource, text};
+use crate::config::{Config, LoginSource, SecretFile, text};
 use crate::esdb::Credentials;
 use crate::runner::{Launcher, find_program, missing_interpreter, shebang};
 use crate::views::quoted;
@@ -19,6 +19,10 @@ pub(super) fn check(config: &Config) -> Findings {
     let mut all = Findings::of(Subject::File);
     for (name, command) in &config.commands {
         let mut findings = Findings::of(Subject::Command(name.clone()));
+        if let Some(unset) = command.unset_variable() {
+            findings.fail("environment", unset.to_string(), unset.remedy());
+        }
+
         let path = command.environment.get("PATH").map(OsStr::new).unwrap_or_default();
         if let Some(program) = command.line.first() {
             check_program(program, path, &mut findings);
@@ -87,17 +91,13 @@ fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
     }
 }
 
-fn check_secret(file: &Path, findings: &mut Findings) {
-    let shown = file.display();
-    match text::read(file) {
-        Err(error) => {
-            let remedy = crate::esdb::file::remedy(file, "create the file, or correct its path");
-            findings.fail("secret", format!("{shown}: {error}"), remedy);
-        }
+fn check_secret(file: &SecretFile, findings: &mut Findings) {
+    match text::read(file.path()) {
+        Err(error) => findings.fail("secret", format!("{file}: {error}"), file.remedy()),
         Ok(bytes) if bytes.trim_ascii().is_empty() => {
-            findings.fail("secret", format!("{shown} is empty"), "write the secret into it");
+            findings.fail("secret", format!("{file} is empty"), "write the secret into it");
         }
-        Ok(_) => check_private("secret", file, findings),
+        Ok(_) => check_private("secret", file.path(), findings),
     }
 }
 
@@ -128,8 +128,7 @@ pub(super) fn load_credentials(
         Ok(login) => login,
         Err(error) => {
             for problem in error.problems {
-                let file = problem.file.unwrap_or_default();
-                let detail = format!("{}: expected {}, found {}", file.display(), problem.expected, problem.found);
+                let detail = format!("{}: expected {}, found {}", problem.key, problem.expected, problem.found);
                 findings.fail("credentials", detail, problem.remedy);
             }
             return Err(Reported);
@@ -137,7 +136,7 @@ pub(super) fn load_credentials(
     };
 
     if let LoginSource::File(file) = source {
-        check_private("credentials", file, findings);
+        check_private("credentials", file.path(), findings);
     }
     Ok(Some(Credentials::new(login.user, login.password)))
 }

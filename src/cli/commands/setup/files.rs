@@ -74,7 +74,7 @@ impl Destination {
     ) -> Result<Option<PathBuf>, Failure> {
         match login {
             None => Ok(None),
-            Some(LoginSource::File(path)) => Ok(Some(path.clone())),
+            Some(LoginSource::File(file)) => Ok(Some(file.path().to_owned())),
             Some(LoginSource::Given(given)) => {
                 let extension = if login == nodes.login.as_ref() { "cred" } else { "store.cred" };
                 let path = self.config.with_extension(extension);
@@ -114,9 +114,9 @@ impl Destination {
 }
 
 /// Formats the contents of a credentials file. Fails if reading that file would not return the same credentials.
-fn secret_line(Login { user, password }: &Login) -> Result<String, Failure> {
-    let line = format!("{user}:{password}");
-    if user.contains(':') || user.starts_with(['"', '\'']) || password.is_empty() || line.contains(['\r', '\n', '\0']) {
+fn secret_line(login: &Login) -> Result<String, Failure> {
+    let line = format!("{}:{}", login.user, login.password);
+    if line.contains(['\r', '\0']) || Login::parse(&line).as_ref() != Some(login) {
         return Err(Failure::usage("these credentials cannot be saved as one line `user:password`; use another user"));
     }
     Ok(line + "\n")

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::SetupArgs;
 use crate::app::failure::Failure;
 use crate::cli::output::print::note;
-use crate::config::{Login, LoginSource, address, cluster_dns, text};
+use crate::config::{Login, LoginSource, SecretFile, address, cluster_dns, text};
 use crate::domain::ids::Address;
 use crate::esdb::ConnectionString;
 
@@ -53,17 +53,14 @@ pub(super) fn warn_about_login(source: &str, connection: &str) {
 /// Checks the file of `--credentials-file`. If it is a regular file, the configuration can refer to it. A pipe can be
 /// read only once, so its contents are kept instead.
 fn login_from_file(path: &Path) -> Result<LoginSource, Failure> {
-    let login = LoginSource::File(path.to_owned()).load().map_err(|error| {
-        let found = error.problems.iter().map(|problem| problem.found.as_str()).collect::<Vec<_>>().join(", ");
-        let path = path.display();
-        Failure::usage(format!("--credentials-file {path}: expected one line `user:password`, found {found}"))
-    })?;
+    let source = |path: &Path| LoginSource::File(SecretFile::new("--credentials-file", path));
+    let login = source(path).load()?;
 
     if crate::esdb::file::variable(path).is_some() {
-        return Ok(LoginSource::File(path.to_owned()));
+        return Ok(source(path));
     }
     match path.canonicalize() {
-        Ok(file) if file.is_file() => Ok(LoginSource::File(file)),
+        Ok(file) if file.is_file() => Ok(source(&file)),
         _ => Ok(LoginSource::Given(login)),
     }
 }
