@@ -2,11 +2,16 @@
 //! the Docker build context, and that every test file is compiled.
 
 mod cli;
+mod source;
 mod views;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs};
+
+use syn::{Expr, ExprLit, Item, ItemMod, Lit, Visibility};
+
+use self::source::{Usage, UsageKind, definitions, parse, product_code, tokens, usages};
 
 /// A top-level module of `esdb_rollout`, which may be a separate crate, and the layers that it may depend on.
 struct Layer {
@@ -121,7 +126,8 @@ const IMPURE: &[&str] = &[
     "HashSet",
     "rand",
     "std::fs",
-    "std::net::Tcp",
+    "TcpListener",
+    "TcpStream",
     "std::env",
     "reqwest",
 ];
@@ -130,8 +136,8 @@ const IMPURE: &[&str] = &[
 const FRONT_END: &[&str] =
     &["clap", "indicatif", "print", "println", "eprint", "eprintln", "stdin", "stdout", "stderr", "axum", "reqwest"];
 
-/// External crates that only one layer may use.
-const OWNED: &[(&str, &str)] = &[("eventstore::", "esdb"), ("aws_", "ec2"), ("rquickjs", "sim")];
+/// External crates that only one layer may use, by the start of their names.
+const OWNED: &[(&str, &str)] = &[("eventstore", "esdb"), ("aws_", "ec2"), ("rquickjs", "sim")];
 
 /// A violation of a rule, and its location.
 #[derive(Debug, PartialEq, Eq)]
@@ -179,215 +185,54 @@ fn layer_of(file: &str) -> &str {
     first.strip_suffix(".rs").unwrap_or(first)
 }
 
-/// Strips comments and literals from Rust source, and preserves line numbers.
-fn code_only(source: &str) -> String {
-    let chars: Vec<char> = source.chars().collect();
-    let mut code = String::with_capacity(source.len());
-    let mut at = 0;
-    while at < chars.len() {
-        let follows_a_word = at > 0 && is_word(chars[at - 1]);
-        if let Some(length) = comment_or_literal_length(&chars[at..], follows_a_word) {
-            code.extend(chars[at..].iter().take(length).filter(|c| **c == '\n'));
-            at += length;
-        } else {
-            code.push(chars[at]);
-            at += 1;
-        }
-    }
-    code
-}
-
-/// The length of the comment or literal at the start of `text`, if there is one.
-fn comment_or_literal_length(text: &[char], follows_a_word: bool) -> Option<usize> {
-    match text {
-        ['/', '/', ..] => Some(length_before('\n', text)),
-        ['/', '*', ..] => Some(block_comment_length(text)),
-        ['r', ..] if !follows_a_word => raw_string_length(text),
-        ['"', ..] => Some(string_length(text)),
-        // This is an escaped character, because a lifetime has no backslash.
-        ['\'', '\\', _, rest @ ..] => Some(r"'\n'".len() + length_before('\'', rest)),
-        ['\'', _, '\'', ..] => Some("'a'".len()),
-        _ => None,
-    }
-}
-
-fn length_before(end: char, text: &[char]) -> usize {
-    text.iter().take_while(|c| **c != end).count()
-}
-
-/// Block comments can be nested.
-fn block_comment_length(text: &[char]) -> usize {
-    let mut depth = 1;
-    let mut length = "/*".len();
-    while depth > 0 && length < text.len() {
-        match text[length..] {
-            ['/', '*', ..] => {
-                depth += 1;
-                length += 2;
-            }
-            ['*', '/', ..] => {
-                depth -= 1;
-                length += 2;
-            }
-            _ => length += 1,
-        }
-    }
-    length
-}
-
-/// `text` starts with an `r`. Returns `None` if that belongs to an identifier.
-fn raw_string_length(text: &[char]) -> Option<usize> {
-    let hashes = text[1..].iter().take_while(|c| **c == '#').count();
-    if text.get(1 + hashes) != Some(&'"') {
-        return None;
-    }
-
-    let closing = [vec!['"'], vec!['#'; hashes]].concat();
-    let mut length = "r\"".len() + hashes;
-    while length < text.len() && !text[length..].starts_with(&closing) {
-        length += 1;
-    }
-    Some(length + closing.len())
-}
-
-fn string_length(text: &[char]) -> usize {
-    let mut closing_quote = 1;
-    while closing_quote < text.len() && text[closing_quote] != '"' {
-        let is_escape = text[closing_quote] == '\\';
-        closing_quote += if is_escape { 2 } else { 1 };
-    }
-    closing_quote + 1
-}
-
-fn is_word(c: char) -> bool {
-    c.is_alphanumeric() || c == '_'
-}
-
-/// Returns the offsets at which `word` occurs as a whole word, or as a prefix if it ends with `_` or `:`.
-fn occurrences<'a>(code: &'a str, word: &'a str) -> impl Iterator<Item = usize> + 'a {
-    let is_prefix = word.ends_with(['_', ':']);
-    code.match_indices(word).map(|(at, _)| at).filter(move |at| {
-        let starts_a_word = !code[..*at].ends_with(is_word);
-        let ends_a_word = !code[at + word.len()..].starts_with(is_word);
-        starts_a_word && (is_prefix || ends_a_word)
-    })
-}
-
-fn line_of(code: &str, at: usize) -> usize {
-    code[..at].matches('\n').count() + 1
-}
-
-/// Returns the path at the start of `rest`, or each path of a braced list, truncated to two segments.
-fn paths(rest: &str) -> Vec<String> {
-    let rest = rest.trim_start();
-    if let Some(list) = rest.strip_prefix('{') {
-        return list_items(list).iter().filter(|item| !item.trim().is_empty()).flat_map(|item| paths(item)).collect();
-    }
-
-    let first = leading_word(rest);
-    let second = match rest[first.len()..].strip_prefix("::") {
-        Some(tail) => leading_word(tail.trim_start()),
-        None => "",
-    };
-    if second.is_empty() { vec![first.to_owned()] } else { vec![format!("{first}::{second}")] }
-}
-
-/// The items of a braced list, which may contain other lists. `list` starts after the opening brace.
-fn list_items(list: &str) -> Vec<String> {
-    let mut depth = 0;
-    let mut items = Vec::new();
-    let mut item = String::new();
-    for c in list.chars() {
-        match c {
-            '}' if depth == 0 => break,
-            ',' if depth == 0 => items.push(std::mem::take(&mut item)),
-            _ => {
-                depth += i32::from(c == '{') - i32::from(c == '}');
-                item.push(c);
-            }
-        }
-    }
-    items.push(item);
-    items
-}
-
-fn leading_word(text: &str) -> &str {
-    text.split(|c| !is_word(c)).next().unwrap_or_default()
-}
-
 /// Returns the rule violations in one file.
 fn check(file: &str, source: &str) -> Vec<Violation> {
-    let code = code_only(source);
-    let violation = |at: usize, rule: String| Violation { file: file.to_owned(), line: line_of(&code, at), rule };
-
+    let violation = |line, rule| Violation { file: file.to_owned(), line, rule };
     let name = layer_of(file);
     let Some(layer) = LAYERS.iter().find(|layer| layer.name == name) else {
-        return vec![violation(0, format!("`{name}` has no dependency rule; add it to LAYERS"))];
+        return vec![violation(1, format!("`{name}` has no dependency rule; add it to LAYERS"))];
     };
 
-    let mut violations = Vec::new();
-    for (at, path) in forbidden_imports(layer, &code) {
+    let usages = usages(&tokens(source));
+    usages.iter().filter_map(|usage| Some(violation(usage.line, broken_rule(layer, usage)?))).collect()
+}
+
+fn broken_rule(layer: &Layer, usage: &Usage) -> Option<String> {
+    let name = layer.name;
+    if let Some(path) = forbidden_import(layer, usage) {
         let allowed = if layer.dependencies.is_empty() { "none".into() } else { layer.dependencies.join(", ") };
-        violations.push(violation(at, format!("`{name}` must not depend on `{path}` (allowed: {allowed})")));
+        return Some(format!("`{name}` must not depend on `{path}` (allowed: {allowed})"));
     }
 
-    if layer.pure {
-        for word in IMPURE {
-            for at in occurrences(&code, word) {
-                violations.push(violation(at, format!("`{name}` is pure and must not use `{word}`")));
-            }
-        }
+    if layer.pure
+        && let Some(word) = IMPURE.iter().find(|word| usage.contains(word))
+    {
+        return Some(format!("`{name}` is pure and must not use `{word}`"));
     }
 
-    if name == "app" {
-        for word in FRONT_END {
-            for at in occurrences(&code, word) {
-                violations.push(violation(at, format!("`app` must not use `{word}`, which belongs to a front end")));
-            }
-        }
-    }
-
-    for (word, owner) in OWNED.iter().filter(|(_, owner)| *owner != name) {
-        for at in occurrences(&code, word).filter(|at| is_external_crate(&code, *at)) {
-            violations.push(violation(at, format!("only `{owner}` may use `{word}`")));
-        }
-    }
-    violations
-}
-
-/// The paths in `code` that lead to a layer on which `layer` must not depend, with their offsets.
-fn forbidden_imports(layer: &Layer, code: &str) -> Vec<(usize, String)> {
-    let mut forbidden = Vec::new();
-    for root in ["crate::", "esdb_rollout::", "esdb_rollout_core::"] {
-        for at in occurrences(code, root) {
-            for path in paths(&code[at + root.len()..]) {
-                let imported = path.split("::").next().unwrap_or_default();
-                let is_layer = LAYERS.iter().any(|other| other.name == imported);
-                let is_allowed = imported == layer.name
-                    || layer.dependencies.contains(&"*")
-                    || layer.dependencies.contains(&imported)
-                    || layer.dependencies.contains(&path.as_str());
-                if is_layer && !is_allowed {
-                    forbidden.push((at, path));
-                }
-            }
-        }
-    }
-    forbidden
-}
-
-/// Whether the word at this offset is the name of an external crate.
-fn is_external_crate(code: &str, at: usize) -> bool {
-    let before = &code[..at];
-    let after = code[at..].trim_start_matches(is_word);
-
-    // After `::`, the word is one of our modules or variants.
-    if before.ends_with("::") && !before.ends_with("use ::") {
-        return false;
+    if name == "app"
+        && let Some(word) = FRONT_END.iter().find(|word| usage.contains(word))
+    {
+        return Some(format!("`app` must not use `{word}`, which belongs to a front end"));
     }
 
     // A crate is imported or starts a path, unlike a field or variable such as `aws_events`.
-    after.starts_with("::") || after.starts_with(" as ") || before.ends_with("use ")
+    let may_name_a_crate = usage.kind == UsageKind::Import || usage.segments.len() > 1;
+    let (start, owner) = OWNED.iter().find(|(start, _)| usage.segments[0].starts_with(start))?;
+    (may_name_a_crate && *owner != name).then(|| format!("only `{owner}` may use `{start}`"))
+}
+
+/// The layer and its module, if the path leads to one on which `layer` must not depend.
+fn forbidden_import(layer: &Layer, usage: &Usage) -> Option<String> {
+    let [root, imported, rest @ ..] = &usage.segments[..] else { return None };
+    let is_ours = ["crate", "esdb_rollout", "esdb_rollout_core"].contains(&root.as_str());
+    if !is_ours || !LAYERS.iter().any(|other| other.name == imported) {
+        return None;
+    }
+
+    let path = rest.first().map_or_else(|| imported.clone(), |module| format!("{imported}::{module}"));
+    let is_allowed = imported == layer.name || ["*", imported, &path].iter().any(|it| layer.dependencies.contains(it));
+    (!is_allowed).then_some(path)
 }
 
 fn collect_rust_files(directory: &Path, found: &mut Vec<PathBuf>) {
@@ -422,11 +267,6 @@ fn dependencies_point_inwards() {
     }
 }
 
-/// The code of a file without its unit tests.
-fn product_code(source: &str) -> String {
-    code_only(source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default())
-}
-
 /// Whether a file of the aggregate takes part in its decision.
 fn is_decision(file: &str) -> bool {
     let is_other = ["/mod.rs", "/fold.rs", "/watch.rs", "/audit.rs"].iter().any(|end| file.ends_with(end));
@@ -434,40 +274,34 @@ fn is_decision(file: &str) -> bool {
 }
 
 /// The names of the functions, constants and types that a file shares with other modules of its crate.
-fn shared_names(code: &str) -> impl Iterator<Item = &str> {
-    code.split("pub(").skip(1).filter_map(|rest| {
-        let mut words = rest.split_once(") ")?.1.split(|c| !is_word(c));
-        let is_item = ["fn", "const", "struct", "enum", "type"].contains(&words.next()?);
-        if !is_item {
-            return None;
-        }
-
-        // In a `const fn`, the name follows the second keyword.
-        words.find(|word| *word != "fn")
-    })
+fn shared_names(code: &syn::File) -> impl Iterator<Item = String> {
+    let shared = definitions(code).into_iter().filter(|item| matches!(item.visibility, Visibility::Restricted(_)));
+    shared.map(|item| item.name)
 }
 
 /// An audit that shared a rule with a decision would share its bugs. Privacy cannot prevent that within one folder.
 #[test]
 fn no_audit_of_a_feature_uses_the_code_of_a_decision() {
     let read = |(file, path)| (file, product_code(&fs::read_to_string(path).expect("a source")));
-    let files: Vec<(String, String)> =
+    let files: Vec<(String, syn::File)> =
         sources().into_iter().filter(|(file, _)| layer_of(file) == "update").map(read).collect();
     let decisions = files.iter().filter(|(file, _)| is_decision(file));
-    let forbidden: BTreeSet<&str> = decisions.flat_map(|(_, code)| shared_names(code)).chain(["decide"]).collect();
-    let uses = |code: &str| -> Vec<&str> {
-        forbidden.iter().copied().filter(|name| occurrences(code, name).next().is_some()).collect()
+    let mut forbidden: BTreeSet<String> = decisions.flat_map(|(_, code)| shared_names(code)).collect();
+    forbidden.insert("decide".to_owned());
+    let forbidden_in = |usages: Vec<Usage>| -> Vec<String> {
+        usages.into_iter().flat_map(|usage| usage.segments).filter(|name| forbidden.contains(name)).collect()
     };
 
     let audits: Vec<_> = files.iter().filter(|(file, _)| file.ends_with("/audit.rs")).collect();
     assert!(!audits.is_empty(), "no audit was found");
     for (file, code) in audits {
-        assert!(uses(code).is_empty(), "{file} must not use {:?}, which a decision defines", uses(code));
+        let used = forbidden_in(usages(code));
+        assert!(used.is_empty(), "{file} must not use {used:?}, which a decision defines");
     }
 
     // The checker finds each of these uses.
     for code in ["self.cannot_fail_over()", "use super::election::SETTLES_WITHIN;", "fn f(_: &DecisionContext) {}"] {
-        assert_eq!(uses(code).len(), 1, "{code}");
+        assert_eq!(forbidden_in(usages(&tokens(code))).len(), 1, "{code}");
     }
 }
 
@@ -554,22 +388,25 @@ fn collect_modules(file: &Path, submodules: Submodules, found: &mut BTreeSet<Pat
         Submodules::InSubdirectory => file.with_extension(""),
     };
 
-    let mut path_attribute = None;
-    for (code, line) in code_only(&source).lines().map(str::trim).zip(source.lines()) {
-        if code.starts_with("#[path") {
-            path_attribute = line.split('"').nth(1);
-        } else if let Some(declaration) = code.strip_suffix(';')
-            && let [.., "mod", name] = declaration.split_whitespace().collect::<Vec<_>>()[..]
-        {
-            let flat = directory.join(format!("{name}.rs"));
-            match path_attribute.take() {
-                Some(path) => collect_modules(&parent.join(path), Submodules::NextToFile, found),
-                None if flat.is_file() => collect_modules(&flat, Submodules::InSubdirectory, found),
-                None => collect_modules(&directory.join(name).join("mod.rs"), Submodules::NextToFile, found),
-            }
+    for item in parse(&source).items {
+        let Item::Mod(module @ ItemMod { content: None, .. }) = &item else { continue };
+        let name = module.ident.to_string();
+        let flat = directory.join(format!("{name}.rs"));
+        match path_attribute(module) {
+            Some(path) => collect_modules(&parent.join(path), Submodules::NextToFile, found),
+            None if flat.is_file() => collect_modules(&flat, Submodules::InSubdirectory, found),
+            None => collect_modules(&directory.join(name).join("mod.rs"), Submodules::NextToFile, found),
         }
     }
     found.insert(file);
+}
+
+fn path_attribute(module: &ItemMod) -> Option<String> {
+    let attribute = module.attrs.iter().find(|attribute| attribute.path().is_ident("path"))?;
+    match &attribute.meta.require_name_value().ok()?.value {
+        Expr::Lit(ExprLit { lit: Lit::Str(path), .. }) => Some(path.value()),
+        _ => None,
+    }
 }
 
 /// Returns the Rust files in the `tests/` directories of a workspace that no test binary includes.
@@ -596,7 +433,8 @@ fn tests_in_virtual_time_seed_their_runtime() {
         collect_rust_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory), &mut rust_files);
     }
 
-    let is_unseeded = |file| code_only(&fs::read_to_string(file).unwrap()).contains("test(start_paused = true)");
+    let unseeded_test = "#[tokio::test(start_paused = true)]";
+    let is_unseeded = |file| fs::read_to_string(file).unwrap().lines().any(|line| line.trim() == unseeded_test);
     let unseeded = Vec::from_iter(rust_files.iter().filter(|file| is_unseeded(*file)));
     assert!(unseeded.is_empty(), "add `crate = \"esdb_rollout_rig::seeded\"` to the tests of {unseeded:#?}");
 }
@@ -634,30 +472,28 @@ fn the_checker_reports_violations() {
     let table = [
         ("domain/x.rs", "use crate::event::Event;", 1, "`domain` must not depend on `event::Event` (allowed: none)"),
         ("update/x.rs", "\n\nfn f() { crate::codec::decode() }", 3, "`update` must not depend on `codec::decode`"),
-        ("update/x.rs", "use crate::{domain::ids, ports::{Clock, Fleet}};", 1, "`update` must not depend on `ports`"),
+        ("update/x.rs", "use crate::{domain::ids, ports::{Clock}};", 1, "`update` must not depend on `ports::Clock`"),
+        ("update/x.rs", "m!(crate::codec::decode::<u8>())", 1, "`update` must not depend on `codec::decode`"),
+        ("update/x.rs", "use crate::codec::*;", 1, "`update` must not depend on `codec::*`"),
+        ("update/x.rs", "use std::{fmt, fs};", 1, "`update` is pure and must not use `std::fs`"),
+        ("update/x.rs", "use std::net::TcpStream;", 1, "`update` is pure and must not use `TcpStream`"),
         (
             "update/x.rs",
             "use crate::{\n    domain::ids,\n    worker::{self},\n};",
-            1,
-            "`update` must not depend on `worker`",
+            3,
+            "`update` must not depend on `worker::self`",
         ),
         ("ports/x.rs", "use crate::event::Event;", 1, "`ports` must not depend on `event::Event`"),
         ("worker/mod.rs", "use crate::esdb::EventStoreLog;", 1, "`worker` must not depend on `esdb::EventStoreLog`"),
         ("esdb/x.rs", "use crate::lifecycle::limits::ACT_WINDOW;", 1, "`esdb` must not depend on `lifecycle::limits`"),
         ("sim/x.rs", "use crate::esdb::Credentials;", 1, "`sim` must not depend on `esdb::Credentials`"),
         ("views/x.rs", "use crate::codec;", 1, "`views` must not depend on `codec`"),
-        ("cli/x.rs", "// a comment\nuse eventstore::Client;", 2, "only `esdb` may use `eventstore::`"),
+        ("cli/x.rs", "// a comment\nuse eventstore::Client;", 2, "only `esdb` may use `eventstore`"),
         ("worker/x.rs", "fn f(_: aws_sdk_ec2::Client) {}", 1, "only `ec2` may use `aws_`"),
         ("serve/x.rs", "use {aws_config as config};", 1, "only `ec2` may use `aws_`"),
         ("lease/x.rs", "use tokio::time;", 1, "`lease` is pure and must not use `tokio`"),
         ("update/x.rs", "use std::collections::{BTreeMap, HashMap};", 1, "`update` is pure and must not use `HashMap`"),
-        (
-            "domain/x.rs",
-            "let s = \"a // b\"; let t = std::time::Instant::now();",
-            1,
-            "must not use `std::time::Instant`",
-        ),
-        ("domain/x.rs", "let q = '\"'; use crate::sim::model;", 1, "`domain` must not depend on `sim::model`"),
+        ("domain/x.rs", "let t = std::time::Instant::now();", 1, "must not use `std::time::Instant`"),
         ("serve/x.rs", "use crate::cli::failure::Failure;", 1, "`serve` must not depend on `cli::failure`"),
         ("app/x.rs", "use crate::cli::note;", 1, "`app` must not depend on `cli::note`"),
         ("app/x.rs", "use crate::serve::Access;", 1, "`app` must not depend on `serve::Access`"),
@@ -680,7 +516,6 @@ fn the_checker_accepts_valid_code() {
         ("ports/x.rs", "use crate::lifecycle::action::Call; use tokio::sync::mpsc;"),
         ("domain/x.rs", "//! Knows nothing of [`crate::worker`], tokio or HashMap.\n/* tokio /* HashMap */ rand */"),
         ("domain/x.rs", "const HELP: &str = \"crate::worker \\\" tokio\"; let r = r#\"HashMap \" rand\"#;"),
-        ("domain/x.rs", "fn f<'a>(x: &'a str, operand: u8, c: char) -> bool { c == 'a' || c == '\\'' || operand > 1 }"),
         ("esdb/x.rs", "use eventstore::Client; use crate::ports::EventLog;"),
         ("ec2/x.rs", "use aws_sdk_ec2::Client;"),
         ("serve/x.rs", "struct S { aws_events: u8 } fn f(s: S) -> u8 { s.aws_events }"),

@@ -32,30 +32,14 @@ fn row(path: &str) -> Option<usize> {
     ROWS.iter().position(|row| row.contains(&path.split("::").next().unwrap()))
 }
 
-/// Like [`paths`], and also expands a list in the second segment, as in `commands::{plan, start}`.
-fn expanded_paths(rest: &str) -> Vec<String> {
-    match rest.strip_prefix("commands::") {
-        Some(commands) => paths(commands).iter().map(|command| format!("commands::{command}")).collect(),
-        None => paths(rest),
-    }
-}
-
-/// The paths inside `cli` that a module's code uses, with their offsets.
-fn imports(module: &[&str], code: &str) -> Vec<(usize, String)> {
-    let mut imports = Vec::new();
-    for at in occurrences(code, "cli::") {
-        imports.extend(expanded_paths(&code[at + "cli::".len()..]).into_iter().map(|path| (at, path)));
-    }
-
-    // Resolve each relative path, from its first `super`.
-    for at in occurrences(code, "super::").filter(|at| !code[..*at].ends_with("super::")) {
-        let rest = code[at..].trim_start_matches("super::");
-        let levels = (code[at..].len() - rest.len()) / "super::".len();
-        let parent = &module[..module.len().saturating_sub(levels)];
-        imports.extend(expanded_paths(rest).into_iter().map(|path| (at, [parent, &[&path]].concat().join("::"))));
-    }
-
-    imports
+/// The path inside `cli` to which a module's usage leads.
+fn imported_path(module: &[&str], usage: &Usage) -> Option<String> {
+    let segments = Vec::from_iter(usage.segments.iter().map(String::as_str));
+    let (parent, rest) = match usage.levels_up() {
+        0 => (&[][..], &segments[segments.iter().position(|segment| *segment == "cli")? + 1..]),
+        levels => (&module[..module.len().saturating_sub(levels)], &segments[levels..]),
+    };
+    (!rest.is_empty()).then(|| [parent, rest].concat().join("::"))
 }
 
 fn broken_rule(module: &[&str], path: &str) -> Option<&'static str> {
@@ -80,15 +64,15 @@ fn violations(file: &str, source: &str) -> Vec<Violation> {
         return vec![violation(1, "add this module to ROWS, and to the header of `cli/mod.rs`".to_owned())];
     }
 
-    let code = code_only(source.split("\nmod tests {").next().unwrap());
     let mut violations = Vec::new();
-    for (at, path) in imports(&module, &code) {
+    for usage in usages(&product_code(source)) {
+        let Some(path) = imported_path(&module, &usage) else { continue };
         let is_exception =
             EXCEPTIONS.iter().any(|(from, to)| module.join("::").starts_with(from) && path.starts_with(to));
         if let Some(rule) = broken_rule(&module, &path)
             && !is_exception
         {
-            violations.push(violation(line_of(&code, at), format!("must not import `{path}`: {rule}")));
+            violations.push(violation(usage.line, format!("must not import `{path}`: {rule}")));
         }
     }
     violations
@@ -109,9 +93,11 @@ fn imports_point_to_lower_layers() {
 
 #[test]
 fn the_root_module_defines_nothing() {
-    let code = code_only(include_str!("../../../src/cli/mod.rs"));
-    for keyword in ["fn", "struct", "enum", "const", "static", "type", "impl", "pub(crate)"] {
-        assert_eq!(occurrences(&code, keyword).count(), 0, "{keyword}");
+    for item in parse(include_str!("../../../src/cli/mod.rs")).items {
+        let (Item::Mod(ItemMod { vis, .. }) | Item::Use(syn::ItemUse { vis, .. })) = item else {
+            panic!("it may only declare modules and export their items");
+        };
+        assert!(!matches!(vis, Visibility::Restricted(_)), "import an item from the module that defines it");
     }
 }
 

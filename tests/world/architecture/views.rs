@@ -15,70 +15,72 @@ fn rank(path: &str) -> Option<usize> {
     FOLDERS.iter().position(|folder| path.split(['/', ':']).next() == Some(folder))
 }
 
-/// The paths from the crate's root that a file uses, with their offsets.
-fn imports(file: &str, code: &str) -> Vec<(usize, String)> {
-    let mut imports = Vec::new();
-    for at in occurrences(code, "crate::") {
-        imports.extend(paths(&code[at + "crate::".len()..]).into_iter().map(|path| (at, path)));
-    }
-
-    let to_the_root = "super::".repeat(file.trim_end_matches("/mod.rs").split('/').count());
-    for at in occurrences(code, &to_the_root) {
-        imports.extend(paths(&code[at + to_the_root.len()..]).into_iter().map(|path| (at, path)));
-    }
-    imports
+/// The path from the crate's root, if a file's usage starts there.
+fn path_from_root(file: &str, usage: &Usage) -> Option<String> {
+    let depth = file.trim_end_matches("/mod.rs").split('/').count();
+    let rest = if usage.segments[0] == "crate" {
+        &usage.segments[1..]
+    } else if usage.levels_up() == depth {
+        &usage.segments[depth..]
+    } else {
+        return None;
+    };
+    (!rest.is_empty()).then(|| rest.join("::"))
 }
 
 /// The names of the methods that a file defines, without those of traits and private ones.
-fn methods(code: &str) -> impl Iterator<Item = &str> {
-    let signatures = code.lines().filter(|line| line.starts_with("    pub") && line.contains("self"));
-    signatures.filter_map(|line| line.split_once(" fn ")?.1.split(|c| !is_word(c)).next())
+fn methods(code: &syn::File) -> impl Iterator<Item = String> {
+    let visible = definitions(code).into_iter().filter(|item| !matches!(item.visibility, Visibility::Inherited));
+    visible.filter(|item| item.is_method).map(|item| item.name)
 }
 
 /// The rank of the lowest layer that defines each method. A method that `core` also defines cannot be attributed to a
 /// layer by its name, so it gets the lowest rank.
-fn lowest_definitions(files: &[(String, String)], core: &str) -> BTreeMap<String, usize> {
-    let mut lowest_definitions: BTreeMap<String, usize> = methods(core).map(|method| (method.to_owned(), 0)).collect();
-    for (file, source) in files {
+fn lowest_definitions(files: &[(String, syn::File)], core: &[syn::File]) -> BTreeMap<String, usize> {
+    let mut lowest_definitions = BTreeMap::from_iter(core.iter().flat_map(methods).map(|method| (method, 0)));
+    for (file, code) in files {
         let Some(rank) = rank(file) else { continue };
-        for method in methods(&product_code(source)) {
-            let lowest = lowest_definitions.entry(method.to_owned()).or_insert(rank);
+        for method in methods(code) {
+            let lowest = lowest_definitions.entry(method).or_insert(rank);
             *lowest = rank.min(*lowest);
         }
     }
     lowest_definitions
 }
 
-/// `files` are the paths relative to `crates/views/src`, each with its source.
-fn violations(files: &[(String, String)], core: &str) -> Vec<Violation> {
+/// `files` are the paths relative to `crates/views/src`, each with its code.
+fn violations(files: &[(String, syn::File)], core: &[syn::File]) -> Vec<Violation> {
     let lowest_definitions = lowest_definitions(files, core);
     let mut violations = Vec::new();
-    for (file, source) in files {
-        let code = product_code(source);
-        let mut report =
-            |at, rule| violations.push(Violation { file: format!("views/{file}"), line: line_of(&code, at), rule });
+    for (file, code) in files {
+        let mut report = |line, rule| violations.push(Violation { file: format!("views/{file}"), line, rule });
         let Some(own_rank) = rank(file) else {
-            report(0, "move this module into one of the layers".to_owned());
+            report(1, "move this module into one of the layers".to_owned());
             continue;
         };
 
-        for (at, path) in imports(file, &code) {
-            match rank(&path) {
-                Some(imported) if imported > own_rank => report(at, format!("`{path}` belongs to a higher layer")),
-                None if !OUTSIDE.contains(&path.split("::").next().unwrap()) => {
-                    report(at, format!("import `{path}` from its layer, and not from the root"));
+        let own_definitions = definitions(code);
+        for usage in usages(code) {
+            if let Some(path) = path_from_root(file, &usage) {
+                match rank(&path) {
+                    Some(imported) if imported > own_rank => {
+                        report(usage.line, format!("`{path}` belongs to a higher layer"));
+                    }
+                    None if !OUTSIDE.contains(&path.split("::").next().unwrap()) => {
+                        report(usage.line, format!("import `{path}` from its layer, and not from the root"));
+                    }
+                    Some(_) | None => {}
                 }
-                Some(_) | None => {}
             }
-        }
 
-        // A higher layer adds methods to the types of a lower one, which could call them without an import.
-        for (method, defined) in &lowest_definitions {
-            if *defined > own_rank
-                && !code.contains(&format!("fn {method}("))
-                && let Some(at) = code.find(&format!(".{method}("))
+            // A higher layer adds methods to the types of a lower one, which could call them without an import.
+            let name = &usage.segments[0];
+            if usage.kind == UsageKind::MethodCall
+                && let Some(&defined) = lowest_definitions.get(name)
+                && defined > own_rank
+                && !own_definitions.iter().any(|item| item.name == *name)
             {
-                report(at, format!("the method `{method}` belongs to the higher layer `{}`", FOLDERS[*defined]));
+                report(usage.line, format!("the method `{name}` belongs to the higher layer `{}`", FOLDERS[defined]));
             }
         }
     }
@@ -88,15 +90,15 @@ fn violations(files: &[(String, String)], core: &str) -> Vec<Violation> {
 #[test]
 fn a_layer_uses_only_lower_ones() {
     let mut files = Vec::new();
-    let mut core = String::new();
+    let mut core = Vec::new();
     for (file, path) in sources() {
         if OUTSIDE.contains(&layer_of(&file)) {
-            core += &fs::read_to_string(&path).unwrap();
+            core.push(parse(&fs::read_to_string(&path).unwrap()));
         }
 
         let Some(file) = file.strip_prefix("views/") else { continue };
         if !["lib.rs", "test_history.rs"].contains(&file) {
-            files.push((file.to_owned(), fs::read_to_string(path).unwrap()));
+            files.push((file.to_owned(), product_code(&fs::read_to_string(path).unwrap())));
         }
     }
 
@@ -106,7 +108,7 @@ fn a_layer_uses_only_lower_ones() {
 
 #[test]
 fn each_rule_finds_its_violation() {
-    let rendering = ("render/cluster.rs".to_owned(), "impl Status {\n    pub fn table(&self) {}\n}".to_owned());
+    let rendering = ("render/cluster.rs".to_owned(), parse("impl Status { pub fn table(&self) {} }"));
 
     // The file, its source, and the number of violations.
     for (file, source, count) in [
@@ -120,7 +122,7 @@ fn each_rule_finds_its_violation() {
         ("recorded/why/node.rs", "use super::super::park; use crate::{domain::ids, text::plain};", 0),
         ("toolbox.rs", "", 1),
     ] {
-        let files = [rendering.clone(), (file.to_owned(), source.to_owned())];
-        assert_eq!(violations(&files, "").len(), count, "{file}: {source}");
+        let files = [rendering.clone(), (file.to_owned(), parse(source))];
+        assert_eq!(violations(&files, &[]).len(), count, "{file}: {source}");
     }
 }
