@@ -83,7 +83,8 @@ async fn superseding_among(
         let supersedes =
             state.request.is_some_and(|request| request.cluster == *cluster && request.supersedes == Some(of));
         let is_waiting = state.holder.is_none() && state.end.is_none() && state.cancelled.is_none();
-        if supersedes && is_waiting {
+        // A truncated stream is never admitted.
+        if supersedes && is_waiting && !state.is_truncated {
             return Ok(Some(*claimant));
         }
     }

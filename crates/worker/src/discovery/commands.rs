@@ -1,8 +1,15 @@
 //! Processes the commands that the subscription finds. A request is admitted or rejected here. Once an update has a
 //! lease holder, that worker responds to its other commands.
+//!
+//! Any user may be able to write a stream that looks like an update's. So a stream that lacks revision 0 is neither
+//! admitted nor rejected, and no response is appended that the fold would ignore, because it would be due again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+use jiff::Timestamp;
+use uuid::Uuid;
 
 use super::ADMISSION_POLL_INTERVAL;
 use super::admissions::release;
@@ -13,19 +20,19 @@ use crate::codec::{encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::reason::Code;
 use crate::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
-use crate::lifecycle::state::State;
+use crate::lifecycle::state::{Body, Recorded, State};
 use crate::lifecycle::steps::{answer_command, cancelled_before_plan};
 use crate::plan::ResolvedSpec;
-use crate::ports::Expected;
+use crate::ports::{Expected, Position, ReadError};
 use crate::reservations::lacks_reservation;
-use crate::store::{fold_aggregate, recent_admissions};
+use crate::store::{UNTIMED, fold_aggregate, recent_admissions};
 use crate::supersede::{AdmissionDecision, decide_admission};
 use crate::survey::first_gossip;
 use crate::update::Update;
 use crate::{ClusterHandle, Commands, Worker, resolve_spec};
 
-/// How long a failing command may block the commands after it. All commands fail during a leader election. This limit
-/// outlasts an election, so that they stay in order. A longer failure may be specific to this command's stream.
+/// How long a command may block the commands after it. All commands fail during a leader election. This limit outlasts
+/// an election, so that they stay in order. A longer delay may be specific to this command's stream.
 const MAX_BLOCKING_TIME: Duration = Duration::from_secs(10);
 
 /// How long a command is retried while its stream is denied. That allows for an operator to restore the permission. The
@@ -34,7 +41,7 @@ const DENIAL_RETRIED_FOR: Duration = Duration::from_secs(60 * 60);
 
 /// The outcome of one attempt to process a command.
 enum CommandProgress {
-    /// Nothing is left to do: the update is admitted or has a lease holder, or the command has a response.
+    /// Nothing is left to do: the update is admitted or has a lease holder, or the command has a response or can get none.
     Settled,
     /// An event was appended, so the command must be evaluated again.
     Appended,
@@ -47,26 +54,51 @@ pub(super) struct PendingCommand {
     pub update: UpdateId,
     /// The command's revision in the update's stream.
     pub at: Revision,
+    /// The log position of this command or an earlier one in its stream, if the subscription delivered it.
+    pub position: Option<Position>,
     /// The last revision that was read from that stream.
     pub seen: Option<Revision>,
+    /// Whether the command was passed because that stream lacks revision 0.
+    is_truncated: bool,
     grace_period: GracePeriod,
     commands: Arc<dyn Commands>,
 }
 
 impl PendingCommand {
-    pub fn new(update: UpdateId, at: Revision, commands: Arc<dyn Commands>) -> Self {
-        PendingCommand { update, at, seen: None, grace_period: GracePeriod::default(), commands }
+    pub fn new(update: UpdateId, at: Revision, position: Option<Position>, commands: Arc<dyn Commands>) -> Self {
+        let grace_period = GracePeriod::default();
+        PendingCommand { update, at, position, seen: None, is_truncated: false, grace_period, commands }
     }
 
-    /// Retries until the command is settled, and returns `true`. If `blocks_others` is set and a long wait is needed,
-    /// returns `false` instead, so that the caller can continue the retries in the background.
-    pub async fn settle(&mut self, worker: &Worker, blocks_others: bool) -> bool {
+    /// Tries to settle the command while later ones wait. Returns `false` if that takes too long, so that the caller can
+    /// continue in the background. An interrupted attempt is harmless, because each append expects a revision.
+    pub async fn settle_in_order(&mut self, worker: &Worker) -> bool {
+        tokio::time::timeout(MAX_BLOCKING_TIME, self.retry(worker, true)).await.unwrap_or(false)
+    }
+
+    /// Retries until the command is settled.
+    pub async fn settle(&mut self, worker: &Worker) {
+        self.retry(worker, false).await;
+    }
+
+    /// Logs that the command's stream lacks revision 0, unless it is among the `reported` ones.
+    pub fn report_truncation(&self, reported: &mut BTreeSet<UpdateId>) {
+        if self.is_truncated && reported.insert(self.update) {
+            tracing::warn!(
+                update = %self.update,
+                "ignoring a stream whose first events were deleted; request the update again under a new ID"
+            );
+        }
+    }
+
+    /// Returns whether the command is settled. It stops before a long wait only if it `blocks_others`.
+    async fn retry(&mut self, worker: &Worker, blocks_others: bool) -> bool {
         let update = self.update;
-        let started = worker.clock.now();
         loop {
             let processed = self.respond_or_admit(worker).await;
             let now = worker.clock.now();
-            if processed.is_ok() {
+            // After an outage, a node may be behind or deny access again for a moment.
+            if matches!(processed, Ok(_) | Err(StoreFailure::Unavailable(_))) {
                 self.grace_period = GracePeriod::default();
             }
 
@@ -76,10 +108,10 @@ impl PendingCommand {
                 Ok(CommandProgress::Waits) => (true, ADMISSION_POLL_INTERVAL),
                 Err(StoreFailure::Unavailable(why)) => {
                     tracing::info!(%update, why, "cannot process the command yet; retrying");
-                    (now.since(started) >= MAX_BLOCKING_TIME, STORE_RETRY_DELAY)
+                    (false, STORE_RETRY_DELAY)
                 }
                 // Its author may deny this worker on purpose, which must not hold back the checkpoint.
-                Err(StoreFailure::Transient(why)) if can_never_run(worker, update).await => {
+                Err(StoreFailure::Transient(why)) if can_never_run(worker, update, self.position).await => {
                     tracing::warn!(%update, why, "skipping a request that no operator reserved");
                     return true;
                 }
@@ -121,15 +153,22 @@ impl PendingCommand {
         if state.holder.is_some() {
             return Ok(CommandProgress::Settled);
         }
+        if state.request.is_some()
+            && let Some(cancel) = &state.cancelled
+        {
+            return append(worker, update, state, cancelled_before_plan(cancel)).await;
+        }
+        if state.is_truncated {
+            self.is_truncated = true;
+            return Ok(CommandProgress::Settled);
+        }
+
         let Some(request) = &state.request else {
             return match &state.bad_request {
                 Some(reason) => reject(worker, update, state, vec![reason.clone()]).await,
                 None => Ok(CommandProgress::Settled),
             };
         };
-        if let Some(cancel) = &state.cancelled {
-            return append(worker, update, state, cancelled_before_plan(cancel)).await;
-        }
         self.admit_or_reject(worker, &folded, request).await
     }
 
@@ -177,12 +216,31 @@ impl PendingCommand {
     }
 }
 
-/// Whether a request is known to lack the reservation that each of the worker's clusters requires.
-pub(super) async fn can_never_run(worker: &Worker, update: UpdateId) -> bool {
-    lacks_reservation(&*worker.log, update, worker.clusters.keys()).await.unwrap_or_else(|error| {
+/// Whether a request is known to lack the reservation that each of the worker's clusters requires. `position` is that
+/// of an event in its stream.
+pub(super) async fn can_never_run(worker: &Worker, update: UpdateId, position: Option<Position>) -> bool {
+    is_known_to_lack_reservation(worker, update, position).await.unwrap_or_else(|error| {
         tracing::debug!(%update, %error, "cannot check whether the request is reserved");
         false
     })
+}
+
+async fn is_known_to_lack_reservation(
+    worker: &Worker,
+    update: UpdateId,
+    position: Option<Position>,
+) -> Result<bool, ReadError> {
+    let log = &*worker.log;
+    if !lacks_reservation(log, update, worker.clusters.keys()).await? {
+        return Ok(false);
+    }
+
+    // A former leader responds until it notices the election, and may have neither the request nor its reservation. So
+    // the result counts only if it is repeated after a read that includes the request.
+    if position.is_some() && log.end_of_log().await? < position {
+        return Ok(false);
+    }
+    lacks_reservation(log, update, worker.clusters.keys()).await
 }
 
 /// The reason to reject a request for another cluster with the same name. `None` also if no seed responds.
@@ -303,13 +361,33 @@ async fn reject(
     append(worker, update, state, UpdateRejected { reasons }.into()).await
 }
 
-/// Appends an event to an update that has no active lease holder.
+/// Whether the fold would apply a response, which either ends the update or acknowledges a command.
+fn takes_effect(state: &State, response: &Event) -> bool {
+    let revision = state.last_revision().map_or(Revision(0), Revision::next);
+    let body = Body::Event(Box::new(response.clone()));
+    let mut after = state.clone();
+    after.evolve(&Recorded::new(revision, Uuid::nil(), Timestamp::UNIX_EPOCH, UNTIMED, body));
+
+    after.end != state.end || after.unanswered.len() < state.unanswered.len()
+}
+
+/// Appends a response to an update that has no active lease holder, unless its history is too invalid for that.
 async fn append(
     worker: &Worker,
     update: UpdateId,
     state: &State,
     fact: Event,
 ) -> Result<CommandProgress, StoreFailure> {
+    if !takes_effect(state, &fact) {
+        tracing::warn!(
+            %update,
+            response = fact.type_name(),
+            why = state.broken,
+            "skipping the command, because the update's invalid history would ignore the response"
+        );
+        return Ok(CommandProgress::Settled);
+    }
+
     let facts = encode_facts(update, &[fact], state.last, &worker.writer, worker.clock.wall())?;
     worker.log.append(&update.stream(), Expected::after(state.last_revision()), facts).await?;
     Ok(CommandProgress::Appended)

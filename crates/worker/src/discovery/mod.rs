@@ -9,7 +9,7 @@ mod single_update;
 mod store_failure;
 mod unattended;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,6 +62,7 @@ pub(super) async fn subscribe(
         admission_signal,
         wake,
         processed: BTreeMap::new(),
+        truncated: BTreeSet::new(),
         open: BTreeMap::new(),
         waiters: JoinSet::new(),
     };
@@ -109,6 +110,8 @@ struct CommandProcessor {
     wake: mpsc::Sender<WakeUp>,
     /// The last processed revision of each stream. One pass handles all the commands that a stream contains.
     processed: BTreeMap<UpdateId, Revision>,
+    /// The streams that lack revision 0, and have been logged.
+    truncated: BTreeSet<UpdateId>,
     /// The updates that have a pending command.
     open: BTreeMap<UpdateId, OpenUpdate>,
     /// One task per entry of `open`. The checkpoint never moves past a command that one of these tasks is processing.
@@ -131,7 +134,7 @@ impl CommandProcessor {
             // Wake the update's driver, if it has one, so that it reads the new event.
             let _ = self.wake.send(WakeUp { update, cluster: None }).await;
             if kind != Some(Kind::Fact) {
-                self.process_command(update, event.revision, handled).await;
+                self.process_command(update, event, handled).await;
             }
         } else if event.stream.0.starts_with(UPDATE_PREFIX) {
             if kind == Some(Kind::Command) {
@@ -148,8 +151,9 @@ impl CommandProcessor {
         }
     }
 
-    /// Processes the command at `revision`, unless that has been done, or must wait for an earlier one in its stream.
-    async fn process_command(&mut self, update: UpdateId, revision: Revision, handled: Option<Position>) {
+    /// Processes a command, unless that has been done, or must wait for an earlier one in its stream.
+    async fn process_command(&mut self, update: UpdateId, command: &StoredEvent, handled: Option<Position>) {
+        let revision = command.revision;
         if self.processed.get(&update).is_some_and(|processed| *processed >= revision) {
             return;
         }
@@ -158,8 +162,8 @@ impl CommandProcessor {
             return;
         }
 
-        let mut pending = PendingCommand::new(update, revision, self.commands.clone());
-        if pending.settle(&self.worker, true).await {
+        let mut pending = PendingCommand::new(update, revision, command.position, self.commands.clone());
+        if pending.settle_in_order(&self.worker).await {
             self.settled(pending);
         } else {
             self.wait(pending, handled);
@@ -171,7 +175,7 @@ impl CommandProcessor {
         self.open.insert(pending.update, OpenUpdate { latest_command: pending.at, handled_before: handled });
         let worker = self.worker.clone();
         self.waiters.spawn(async move {
-            pending.settle(&worker, false).await;
+            pending.settle(&worker).await;
             pending
         });
     }
@@ -180,7 +184,9 @@ impl CommandProcessor {
     fn settled(&mut self, pending: PendingCommand) {
         if self.processed.len() >= MAX_CACHED_STREAMS {
             self.processed.clear();
+            self.truncated.clear();
         }
+        pending.report_truncation(&mut self.truncated);
         if let Some(seen) = pending.seen {
             self.processed.insert(pending.update, seen);
         }
@@ -191,7 +197,8 @@ impl CommandProcessor {
             && pending.seen < Some(latest_command)
         {
             // A newer command arrived in the meantime.
-            self.wait(PendingCommand::new(pending.update, latest_command, self.commands.clone()), handled_before);
+            let next = PendingCommand::new(pending.update, latest_command, pending.position, self.commands.clone());
+            self.wait(next, handled_before);
         }
         self.admission_signal.notify_one();
     }

@@ -1,5 +1,6 @@
 //! Finds the commands of a single update by polling its stream, for a worker that is scoped to that update.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::commands::PendingCommand;
@@ -12,11 +13,13 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Processes the update's request and later commands, exactly as the subscription to `$all` would. Never returns.
 pub(crate) async fn poll_commands(worker: Worker, shared: Shared, update: UpdateId) -> Result<(), WorkerError> {
     let mut processed = None;
+    let mut truncated = BTreeSet::new();
     loop {
         match worker.log.read_last(&update.stream()).await {
             Ok(Some(last)) if Some(last.revision) > processed => {
-                let mut pending = PendingCommand::new(update, last.revision, shared.commands.clone());
-                pending.settle(&worker, false).await;
+                let mut pending = PendingCommand::new(update, last.revision, None, shared.commands.clone());
+                pending.settle(&worker).await;
+                pending.report_truncation(&mut truncated);
                 processed = pending.seen;
                 // The request may have just been admitted.
                 shared.admission_signal.notify_one();

@@ -54,7 +54,7 @@ async fn track_request(
     let Some(update) = UpdateId::from_stream(&event.stream) else { return };
 
     if event.revision == Revision(0) {
-        if !can_never_run(worker, update).await {
+        if !can_never_run(worker, update, event.position).await {
             waiting.insert(update, handled);
         }
     } else if SETTLING.contains(&event.event_type.as_str()) {

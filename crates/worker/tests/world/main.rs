@@ -7,6 +7,7 @@ mod capacity;
 mod cluster_release;
 mod concurrent_appends;
 mod crash;
+mod discovery;
 mod dry_runs;
 mod events;
 mod external_changes;

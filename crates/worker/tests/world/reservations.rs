@@ -24,17 +24,17 @@ async fn restrict(rig: &Rig) {
     rig.log.append(&stream, Expected::NoStream, vec![restriction.encode(&stream, None)]).await.unwrap();
 }
 
-async fn restricted() -> Rig {
+pub async fn restricted() -> Rig {
     let rig = Rig::new(quick_world(3));
     restrict(&rig).await;
     rig
 }
 
-fn with_update(rig: &Rig, number: u128) -> Rig {
+pub fn with_update(rig: &Rig, number: u128) -> Rig {
     Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() }
 }
 
-async fn write(rig: &Rig, stream: &StreamName, event_type: &str, data: Value) {
+pub async fn write(rig: &Rig, stream: &StreamName, event_type: &str, data: Value) {
     let event = |_: Option<&_>, last| Some(event_after(stream, last, event_type, data.clone()));
     append_after_last(&*rig.log, stream, event).await.unwrap();
 }

@@ -31,6 +31,7 @@ impl State {
         }
 
         if is_first {
+            self.is_truncated = recorded.revision != Revision(0);
             self.requested_at = Some(recorded.at);
             self.evolve_first(&recorded.body);
             return true;

@@ -119,6 +119,8 @@ pub struct State {
     pub request: Option<UpdateRequested>,
     /// The problem with the first event, if it is not a valid request.
     pub bad_request: Option<Reason>,
+    /// Whether the stream has events but lacks revision 0, as after a soft delete. That makes the history invalid.
+    pub is_truncated: bool,
     pub holder: Option<Holder>,
     pub accepted_at: Option<jiff::Timestamp>,
     pub plan: Option<UpdatePlanned>,

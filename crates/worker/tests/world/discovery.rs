@@ -1,0 +1,167 @@
+//! Discovery loses no request, and no stream keeps it from serving later ones.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use esdb_rollout_core::codec::access::event_after;
+use esdb_rollout_core::codec::{CHECKPOINT, CheckpointMoved, encode_record};
+use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, Revision, StreamName};
+use esdb_rollout_core::event::CancelRequested;
+use esdb_rollout_core::ports::wrapper::LogWrapper;
+use esdb_rollout_core::ports::{EventLog, Expected, NewEvent, Position, ReadError, StoredEvent};
+use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_sim::model::Write;
+use esdb_rollout_worker::{advance_checkpoint, checkpoint, reserve};
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use crate::reservations::{restricted, with_update, write};
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn resize() -> Value {
+    json!({ "cluster": "prod", "targetInstanceType": "m6i.2xlarge" })
+}
+
+/// Requests another update, which a worker must start within `limit`.
+async fn assert_serves_a_later_request(rig: &Rig, limit: Duration) -> Rig {
+    let later = with_update(rig, 1);
+    reserve(&*later.log, later.update).await.unwrap();
+    later.append(request("m6i.xlarge").into(), 1).await;
+    timeout(limit, later.until("WorkerAssigned", 1)).await.expect("the later request is served");
+    later
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_request_in_a_soft_deleted_stream_gets_no_response_until_it_is_cancelled() {
+    for rig in [Rig::new(quick_world(3)), restricted().await] {
+        let stream = rig.update.stream();
+        write(&rig, &stream, "UpdateRequested", resize()).await;
+        rig.delete(stream.as_str(), Write::Delete).await;
+        write(&rig, &stream, "UpdateRequested", json!({ "cluster": "prod", "targetInstanceType": "m6i.4xlarge" }))
+            .await;
+
+        let (_worker, _stop) = rig.spawn(0);
+        let later = assert_serves_a_later_request(&rig, Duration::from_secs(5)).await;
+        later.until_end(60 * MINUTE).await.assert_completed();
+        assert_eq!(rig.read().await.recorded().len(), 1);
+
+        rig.append(CancelRequested::default().into(), 2).await;
+        rig.until_end(MINUTE).await.assert_verdict("cancelled");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_rejection_that_an_illegal_history_would_ignore_is_not_appended() {
+    // The first lacks its reservation. The second is unreadable.
+    for (rig, first) in [(restricted().await, resize()), (Rig::new(quick_world(3)), json!(7))] {
+        write(&rig, &rig.update.stream(), "UpdateRequested", first).await;
+        let fact = event_after(&rig.update.stream(), Some(Revision(0)), "UpdateResumed", json!({}));
+        let metadata = json!({ "worker": "w9", "incarnation": rig.update });
+        let fact = NewEvent { metadata, ..fact };
+        rig.log.append(&rig.update.stream(), Expected::Exact(Revision(0)), vec![fact]).await.unwrap();
+        assert!(rig.read().await.state().broken.is_some());
+
+        let (_worker, _stop) = rig.spawn(0);
+        assert_serves_a_later_request(&rig, Duration::from_secs(5)).await;
+        assert_eq!(rig.read().await.count("UpdateRejected"), 0);
+    }
+}
+
+/// An event store on which each read of one stream takes three seconds.
+struct SlowStream(Arc<dyn EventLog>, StreamName);
+
+impl LogWrapper for SlowStream {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.0
+    }
+
+    async fn read(&self, stream: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        if *stream == self.1 {
+            sleep(Duration::from_secs(3)).await;
+        }
+        self.0.read(stream, from, max).await
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_stream_that_needs_many_responses_delays_a_later_request_by_ten_seconds() {
+    let rig = Rig::new(quick_world(3));
+    for _ in 0..20 {
+        write(&rig, &rig.update.stream(), "PauseRequested", json!({})).await;
+    }
+
+    let slow = Rig { log: Arc::new(SlowStream(rig.log.clone(), rig.update.stream())), ..rig.share() };
+    let (_worker, _stop) = slow.spawn(0);
+    assert_serves_a_later_request(&rig, Duration::from_secs(13)).await;
+
+    sleep(2 * MINUTE).await;
+    assert_eq!(rig.read().await.count("CommandRefused"), 19);
+}
+
+/// An event store whose reads go to a former leader, which has no event after `end`. Its subscription is current.
+struct FormerLeader {
+    log: Arc<dyn EventLog>,
+    end: Option<Position>,
+    has_stepped_down: AtomicBool,
+}
+
+impl FormerLeader {
+    async fn of(rig: &Rig) -> Arc<Self> {
+        let end = rig.log.end_of_log().await.unwrap();
+        Arc::new(Self { log: rig.log.clone(), end, has_stepped_down: AtomicBool::new(false) })
+    }
+
+    fn has(&self, position: Option<Position>) -> bool {
+        self.has_stepped_down.load(Ordering::SeqCst) || position <= self.end
+    }
+}
+
+impl LogWrapper for FormerLeader {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.log
+    }
+
+    async fn read(&self, stream: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        let mut events = self.log.read(stream, from, max).await?;
+        events.retain(|event| self.has(event.position));
+        Ok(events)
+    }
+
+    async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
+        let end = self.log.end_of_log().await?;
+        Ok(if self.has(end) { end } else { self.end })
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_reserved_request_is_admitted_although_a_former_leader_does_not_have_it() {
+    let rig = restricted().await;
+    let former_leader = FormerLeader::of(&rig).await;
+    reserve(&*rig.log, rig.update).await.unwrap();
+    rig.append(request("m6i.xlarge").into(), 1).await;
+
+    let (_worker, _stop) = Rig { log: former_leader.clone(), ..rig.share() }.spawn(0);
+    sleep(Duration::from_secs(3)).await;
+    former_leader.has_stepped_down.store(true, Ordering::SeqCst);
+
+    timeout(MINUTE, rig.until("WorkerAssigned", 1)).await.expect("the request is admitted");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn apply_keeps_the_checkpoint_before_a_reserved_request_that_a_former_leader_does_not_have() {
+    let rig = restricted().await;
+    let stream = StreamName::from(CHECKPOINT_STREAM);
+    let start = CheckpointMoved::from(rig.log.end_of_log().await.unwrap().unwrap());
+    let first = encode_record(&stream, CHECKPOINT, &start, None, &rig.worker(0).writer, rig.clock.wall()).unwrap();
+    rig.log.append(&stream, Expected::NoStream, vec![first]).await.unwrap();
+
+    let stale = Rig { log: FormerLeader::of(&rig).await, ..rig.share() };
+    reserve(&*rig.log, rig.update).await.unwrap();
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    timeout(MINUTE, advance_checkpoint(&stale.worker(0))).await.expect_err("it follows the log");
+
+    let request = rig.log.read_last(&rig.update.stream()).await.unwrap().unwrap();
+    assert!(checkpoint(&*rig.log).await.unwrap().1 < request.position);
+}
