@@ -67,9 +67,10 @@ impl ServerVersion {
     }
 
     /// Whether an upgrade to `target` builds secondary indexes. A new release line may change their format, but
-    /// 26.1 and 26.2 migrate the indexes of 26.0 and later in place.
+    /// 26.0 continues those of 25.1, and 26.1 and 26.2 migrate those of 26.0 and later in place.
     pub(crate) fn upgrade_builds_secondary_indexes(self, target: Self) -> bool {
+        let continues = self.line == (25, 1) && target.line == (26, 0);
         let migrates_in_place = self.line >= (26, 0) && target.line <= (26, 2);
-        target.has_secondary_indexes() && target.line > self.line && !migrates_in_place
+        target.has_secondary_indexes() && target.line > self.line && !continues && !migrates_in_place
     }
 }
