@@ -27,8 +27,12 @@ pub(crate) enum Outlook {
 }
 
 /// The checks whose remedy offers `--waive`.
-const ADVISES_A_WAIVER: [&str; 3] =
-    [reason::INFRASTRUCTURE_AS_CODE, reason::SERVER_CRASH_LOOP, reason::EXPECTED_VERSION_DIFFERS];
+const ADVISES_A_WAIVER: [&str; 4] = [
+    reason::INFRASTRUCTURE_AS_CODE,
+    reason::SERVER_CRASH_LOOP,
+    reason::EXPECTED_VERSION_DIFFERS,
+    reason::TYPE_TOO_SMALL,
+];
 
 /// A follow-up that has been planned on this machine.
 pub(crate) struct PlannedFollowUp<'a> {

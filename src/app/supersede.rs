@@ -5,15 +5,13 @@ use std::time::Duration;
 
 use crate::app::request::Submission;
 use crate::app::validation::KnownCommands;
-use crate::domain::reason;
-use crate::domain::reason::AUTO_SCALING_GROUP;
 use crate::event::{Reason, UpdateRequested};
-use crate::plan::{Theme, Waiver, find};
+use crate::plan::{Waiver, find};
 use crate::ports::{Clock, EventLog};
-use crate::worker::{ClusterHandle, Neighbours, Preview, preview_within};
+use crate::worker::{ClusterHandle, Neighbours, Preview, PreviewEnd, preview_until};
 
-/// Enough for one survey of a cluster in which a node hangs.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// Enough for one survey of a cluster in which a node hangs, and for the wait for that node's gossip.
+const TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Whether a worker would reject the request too late for its author to correct it.
 pub(crate) fn is_planned_later(request: &UpdateRequested, clock: &dyn Clock) -> bool {
@@ -34,7 +32,8 @@ pub(crate) async fn lasting_refusals(
     let spec = commands.resolve(&request.spec, &request.cluster);
     let neighbours = Neighbours::new();
     let waivers: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
-    let preview = preview_within(Duration::ZERO, (cluster, &neighbours), log, clock, &spec, request, &waivers);
+    let preview =
+        preview_until(PreviewEnd::MembersObserved, (cluster, &neighbours), log, clock, &spec, request, &waivers);
     let Ok(Preview { assessment, survey, .. }) = tokio::time::timeout(TIMEOUT, Box::pin(preview)).await else {
         return Err(format!("the nodes or EC2 did not respond within {} s", TIMEOUT.as_secs()));
     };
@@ -54,15 +53,7 @@ pub(crate) async fn lasting_refusals(
     }
 }
 
-/// Whether a refusal depends neither on an update's progress, nor on the permissions and policy of this process.
+/// Whether a worker that plans the request later would refuse it for the same reason.
 pub(super) fn is_lasting(reason: &Reason) -> bool {
-    match reason.code.as_str() {
-        reason::UNKNOWN_NODE
-        | reason::UNKNOWN_INSTANCE_TYPE
-        | reason::NO_INSTANCE
-        | reason::TOO_FEW_VOTERS
-        | reason::CAPACITY_NOT_HELD => true,
-        reason::FENCE | AUTO_SCALING_GROUP => false,
-        code => find(code).is_some_and(|check| check.digested && check.theme != Theme::Cluster),
-    }
+    find(&reason.code).is_some_and(|check| check.lasting)
 }

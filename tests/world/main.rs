@@ -17,6 +17,7 @@ mod freeze;
 mod fuzzed;
 mod in_memory;
 mod notify;
+mod planned_later;
 mod projections;
 mod report;
 mod request_feedback;

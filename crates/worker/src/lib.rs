@@ -71,7 +71,7 @@ pub use inventory::read_inventory;
 pub use liveness::{listen, read_without_leader};
 pub use locks::{append_after_last, lacks_lock, lock, lock_if_restricted, restriction, restriction_if_readable};
 pub use next_reservation::offer_reservation;
-pub use preview::{Preview, preview, preview_within};
+pub use preview::{Preview, PreviewEnd, preview, preview_until};
 pub use probe::{Probe, WRITES_PREFIX};
 pub use probe_consent::probe_needs_consent;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};

@@ -20,6 +20,9 @@ use crate::update::Update;
 /// The interval at which the observations are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// How long [`PreviewEnd::MembersObserved`] waits for a member that does not respond.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// A placeholder id for the previewed update, which does not exist.
 const PLACEHOLDER_ID: UpdateId = UpdateId(uuid::Uuid::nil());
 
@@ -34,6 +37,15 @@ pub struct Preview {
     pub survey: Survey,
 }
 
+/// When a preview ends, although a check may still lack an observation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PreviewEnd {
+    /// When a worker would time out.
+    SurveyTimeout,
+    /// After one survey, as soon as gossip has shown each member's role and version.
+    MembersObserved,
+}
+
 /// Observes the cluster until the checks have all their inputs, or until a worker would time out. Also checks for
 /// instances shared with the other clusters in `neighbours`.
 pub async fn preview(
@@ -45,12 +57,12 @@ pub async fn preview(
     request: &UpdateRequested,
     waivers: &[Waiver],
 ) -> Preview {
-    preview_within(SURVEY_TIMEOUT, (cluster, neighbours), log, clock, spec, request, waivers).await
+    preview_until(PreviewEnd::SurveyTimeout, (cluster, neighbours), log, clock, spec, request, waivers).await
 }
 
-/// Like [`preview`], but returns after the first survey that ends later than `limit`.
-pub async fn preview_within(
-    limit: Duration,
+/// Like [`preview`], but returns at `end` at the latest.
+pub async fn preview_until(
+    end: PreviewEnd,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
     log: &dyn EventLog,
     clock: &std::sync::Arc<dyn Clock>,
@@ -72,6 +84,7 @@ pub async fn preview_within(
         load_data_losses(&mut spec, &request.cluster, log),
         Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested))
     );
+    let surveyed_at = clock.now();
     observations.earlier_processes = known_restarts.earlier_processes;
     if refused.iter().any(|reason| reason.code == reason::STORE_NOT_READ) {
         // One finding is enough for an event store that cannot be read.
@@ -91,13 +104,22 @@ pub async fn preview_within(
         let now = clock.now();
         if let Some(survey) = observations.survey() {
             let assessment = spec.assess(request, survey, waivers, &observed, since, now);
-            if assessment.missing.is_empty() || !survey.reasons.is_empty() || now.since(since) > limit {
+            let has_ended = match end {
+                PreviewEnd::SurveyTimeout => now.since(since) > SURVEY_TIMEOUT,
+                PreviewEnd::MembersObserved => {
+                    let observed_members = assessment.plan.as_ref().map_or(0, |plan| plan.members.len());
+                    observed_members == survey.members.len() || now.since(surveyed_at) > MEMBERS_TIMEOUT
+                }
+            };
+            if assessment.missing.is_empty() || !survey.reasons.is_empty() || has_ended {
                 return Preview { refused, assessment, survey: survey.clone() };
             }
         }
 
         tokio::time::sleep(POLL_INTERVAL).await;
-        Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested)).await;
+        if end == PreviewEnd::SurveyTimeout {
+            Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested)).await;
+        }
     }
 }
 

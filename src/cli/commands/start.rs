@@ -55,9 +55,9 @@ request, for example because the cluster has another active update.
 A cluster runs one update at a time. To replace the active update, use --supersede ID. That update ends first, as with
 `cancel`, and then the new one starts.
 
-With --supersede or --not-before, an unsuitable type or instance is refused at once, if this machine can reach the
-nodes and EC2. If the time of --not-before passed over a day ago, an interactive shell asks first, and a script is
-refused.
+With --supersede or --not-before, an unsuitable type, instance or server version is refused at once, if this machine
+can reach the nodes and EC2. If the time of --not-before passed over a day ago, an interactive shell asks first, and a
+script is refused.
 
 {FROM_HELP}
 

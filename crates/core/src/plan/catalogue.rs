@@ -1,5 +1,7 @@
 //! The catalogue of preflight checks, in display order. Each row has a check's texts and the function that runs it.
 
+use self::Effect::{Info, Refuse, Warn};
+use self::Persistence::{Lasting, MayClear};
 use super::check::Applies::{
     Always, Boots, HeldCapacity, Restarts, RestartsOrScavenges, Scavenges, ShutsDown, Stops, Tasks,
 };
@@ -12,8 +14,25 @@ use super::{
 use crate::domain::environment::{SET_THE_CLOCK, USE_THE_ACCOUNT};
 use crate::domain::inspection::IamAction;
 use crate::domain::reason::Code;
-use crate::event::Reason;
-use crate::event::Severity::{self, Info, Refuse, Warn};
+use crate::event::{Reason, Severity};
+
+/// What a failure of a check does.
+#[derive(Clone, Copy)]
+enum Effect {
+    Refuse(Persistence),
+    Warn,
+    Info,
+}
+
+/// Whether `start` refuses at once a request that a worker plans only later: a superseding or scheduled one.
+#[derive(Clone, Copy)]
+enum Persistence {
+    /// It does, because the worker would find the same.
+    Lasting,
+    /// It does not, because the result depends on the nodes' health, on the progress of another update, or on the
+    /// permissions and configuration of the process that runs the check.
+    MayClear,
+}
 
 /// The check can be waived.
 const W: u8 = 1;
@@ -32,7 +51,7 @@ const G: u8 = 8;
 const fn check(
     theme: Theme,
     id: Code,
-    severity: Severity,
+    effect: Effect,
     flags: u8,
     find: Evaluation,
     [holds, wanted, remedy]: [&'static str; 3],
@@ -42,7 +61,12 @@ const fn check(
         code: id.as_str(),
         holds,
         theme,
-        severity,
+        severity: match effect {
+            Refuse(_) => Severity::Refuse,
+            Warn => Severity::Warn,
+            Info => Severity::Info,
+        },
+        lasting: matches!(effect, Refuse(Lasting)),
         waivable: flags & W != 0,
         digested: flags & D != 0,
         again: flags & A != 0,
@@ -68,19 +92,19 @@ const IAM: &str = "allow the action on these instances in the IAM policy of the 
 #[rustfmt::skip]
 pub const CATALOGUE: &[Check] = &[
     // The request. An invalid request is refused before the cluster is surveyed.
-    check(Theme::Request, Code::TYPE_NOT_ALLOWED, Refuse, 0, External, [
+    check(Theme::Request, Code::TYPE_NOT_ALLOWED, Refuse(MayClear), 0, External, [
         "instance type is allowed",
         "an instance type that matches the cluster's allowed_types",
         "request an allowed type, or extend the cluster's allowed_types in the worker's configuration"]),
-    check(Theme::Request, Code::UNKNOWN_NODE, Refuse, 0, External, [
+    check(Theme::Request, Code::UNKNOWN_NODE, Refuse(Lasting), 0, External, [
         "all requested nodes exist",
         "names of nodes in the cluster",
         "correct the node name"]),
-    check(Theme::Request, Code::PRIORITY_LEFT_LOWERED, Refuse, 0, External, [
+    check(Theme::Request, Code::PRIORITY_LEFT_LOWERED, Refuse(MayClear), 0, External, [
         "node priorities are restored",
         "the original priority on every node that is marked as done",
         "restore the priority (POST /admin/node/priority/N), or mark the node as not done"]),
-    check(Theme::Request, Code::PLAN_DIGEST_DIFFERS, Refuse, 0, External, [
+    check(Theme::Request, Code::PLAN_DIGEST_DIFFERS, Refuse(MayClear), 0, External, [
         "plan matches the requested digest",
         "the same plan that the request was created for",
         "review the new plan with `esdb-rollout plan`, and start the update with its digest"]),
@@ -88,12 +112,12 @@ pub const CATALOGUE: &[Check] = &[
         "start time is in the future",
         "a start time in the future",
         "correct the date of --not-before, or omit it"]),
-    check(Theme::Request, Code::CLUSTER_DIFFERS, Refuse, 0, External, [
+    check(Theme::Request, Code::CLUSTER_DIFFERS, Refuse(MayClear), 0, External, [
         "request is for this cluster",
         "a member that both the requester and the worker see",
         "give each cluster that uses this event store a name of its own, in the [clusters.<name>] of its workers and \
          its operators, and request the update again"]),
-    check(Theme::Request, Code::FIRST_WRITE, Refuse, 0, Cluster(request::first_write), [
+    check(Theme::Request, Code::FIRST_WRITE, Refuse(MayClear), 0, Cluster(request::first_write), [
         "probe may write to the cluster",
         "consent before the first write to a cluster, because applications that read $all receive its events for good",
         "prepare the applications (docs/how-to/first-resize.md), and set `allow_writes = true` for the \
@@ -102,44 +126,44 @@ pub const CATALOGUE: &[Check] = &[
         "command and arguments are valid",
         "the worker's [commands] section in the configuration that `plan` uses",
         "run `plan` with the worker's configuration; the worker always validates the command and its arguments"]),
-    check(Theme::Request, Code::EXPECTED_VERSION_DIFFERS, Refuse, W, Cluster(server::expected_version_differs), [
+    check(Theme::Request, Code::EXPECTED_VERSION_DIFFERS, Refuse(Lasting), W, Cluster(server::expected_version_differs), [
         "the version to install is the expected one",
         "the same version in the argument `version` and in --expect-version; otherwise an upgrade fails after its \
          first node",
         "correct one of them; if the argument is not the server's version, add \
          `--waive expectedVersionDiffers --why REASON`"]).only(Tasks),
-    check(Theme::Request, Code::CLOCK_DIFFERS, Refuse, W, Cluster(environment::clock), [
+    check(Theme::Request, Code::CLOCK_DIFFERS, Refuse(MayClear), W, Cluster(environment::clock), [
         "clock is accurate",
         "a clock within a minute of AWS's; without a window or start time, it only warns",
         SET_THE_CLOCK]),
     // The nodes.
-    check(Theme::Cluster, Code::CLUSTER_NOT_OBSERVABLE, Refuse, 0, External, [
+    check(Theme::Cluster, Code::CLUSTER_NOT_OBSERVABLE, Refuse(MayClear), 0, External, [
         "all members respond",
         "a response from every expected member, and its instance's state from EC2",
         "make sure that the worker can reach every node and describe its EC2 instance, then try again"]),
-    check(Theme::Cluster, Code::GOSSIP_OFF, Refuse, 0, Survey, [
+    check(Theme::Cluster, Code::GOSSIP_OFF, Refuse(MayClear), 0, Survey, [
         "HTTP gossip is enabled",
         "GET /gossip on every node, because it is the only source of replication positions",
         "set DisableGossipOnHttp to false on each node, restart the nodes one at a time, and try again"]),
-    check(Theme::Cluster, Code::NODE_NOT_TRUSTED, Refuse, 0, Survey, [
+    check(Theme::Cluster, Code::NODE_NOT_TRUSTED, Refuse(MayClear), 0, Survey, [
         "node certificates are trusted",
         "TLS on every node, with a certificate from the configured CA for the node's address or for `cluster_dns`",
         "correct the cluster's `ca_file`, `tls` or `cluster_dns` in the worker's configuration, or the nodes' \
          certificates, and try again"]),
-    check(Theme::Cluster, Code::NODE_USER_DENIED, Refuse, 0, Survey, [
+    check(Theme::Cluster, Code::NODE_USER_DENIED, Refuse(MayClear), 0, Survey, [
         "database user can manage nodes",
         "a user in $ops or $admins, which is needed to set priorities and resign the leader",
         "correct the cluster's `credentials_file` in the worker's configuration, or add its user to $ops, and try \
          again"]),
-    check(Theme::Cluster, Code::VOTERS_UNKNOWN, Refuse, 0, Survey, [
+    check(Theme::Cluster, Code::VOTERS_UNKNOWN, Refuse(MayClear), 0, Survey, [
         "number of voters is known",
         "the number of voting nodes",
         "set the cluster's `voters` in the worker's configuration"]),
-    check(Theme::Cluster, Code::VOTERS_DIFFER, Refuse, D, Cluster(cluster::voters_differ), [
+    check(Theme::Cluster, Code::VOTERS_DIFFER, Refuse(MayClear), D, Cluster(cluster::voters_differ), [
         "number of voters matches the configuration",
         "as many voting members as configured, and as the nodes' ClusterSize",
         "start the missing voters; the cluster's `voters` in the configuration must equal ClusterSize"]),
-    check(Theme::Cluster, Code::TOO_FEW_VOTERS, Refuse, D, Cluster(cluster::too_few_voters), [
+    check(Theme::Cluster, Code::TOO_FEW_VOTERS, Refuse(Lasting), D, Cluster(cluster::too_few_voters), [
         "enough voters",
         "at least three voters; a smaller cluster loses its quorum when one stops",
         "to accept downtime while a node restarts, use `start --accept-downtime` (acceptDowntime)"]),
@@ -147,12 +171,12 @@ pub const CATALOGUE: &[Check] = &[
         "odd number of voters",
         "an odd number of voters; an even number tolerates no more failures than one voter fewer",
         "add a voter, or make one a read-only replica"]),
-    check(Theme::Cluster, Code::UNKNOWN_MEMBER, Refuse, 0, Cluster(cluster::unknown_member), [
+    check(Theme::Cluster, Code::UNKNOWN_MEMBER, Refuse(MayClear), 0, Cluster(cluster::unknown_member), [
         "no unknown members",
         "no live members other than the discovered ones",
         "identify the process at that address before you restart any node, because it may be a voter; if it belongs \
          to the cluster, try again"]),
-    check(Theme::Cluster, Code::MISSING_MEMBER, Refuse, W, Several(missing::missing_members), [
+    check(Theme::Cluster, Code::MISSING_MEMBER, Refuse(MayClear), W, Several(missing::missing_members), [
         "no missing members",
         "every configured seed and node in the member list",
         "start the node and try again, or remove it from the worker's configuration if it was decommissioned; \
@@ -192,12 +216,12 @@ pub const CATALOGUE: &[Check] = &[
         "no unverified data",
         "an operator's review of unverified data",
         REVIEW_DATA]).only(Restarts),
-    check(Theme::Cluster, Code::LEADER_NOT_AGREED, Refuse, 0, Cluster(cluster::leader_not_agreed), [
+    check(Theme::Cluster, Code::LEADER_NOT_AGREED, Refuse(MayClear), 0, Cluster(cluster::leader_not_agreed), [
         "single leader",
         "one leader that all members agree on",
         "wait for the leader election to finish; if it does not, check the nodes' gossip and start any unresponsive \
          node"]),
-    check(Theme::Cluster, Code::QUORUM_MARGIN, Refuse, 0, Cluster(cluster::quorum_margin), [
+    check(Theme::Cluster, Code::QUORUM_MARGIN, Refuse(MayClear), 0, Cluster(cluster::quorum_margin), [
         "quorum is preserved",
         "at each step, every voter except the current node up and caught up",
         "restore the other voters first"]),
@@ -205,7 +229,7 @@ pub const CATALOGUE: &[Check] = &[
         "same server version",
         "the same server version on every node",
         "finish the server upgrade first, unless this update is part of it"]),
-    check(Theme::Cluster, Code::SERVER_CRASH_LOOP, Refuse, W | G, Node(server::crash_loop), [
+    check(Theme::Cluster, Code::SERVER_CRASH_LOOP, Refuse(Lasting), W | G, Node(server::crash_loop), [
         "server version restarts safely",
         "a version other than 25.1.0 to 25.1.2 and 26.0.0, on which a restarted follower can keep crashing",
         "upgrade first, with an --expect-version that names a fixed release, such as 25.1.3 or 26.0.1 \
@@ -226,20 +250,20 @@ pub const CATALOGUE: &[Check] = &[
         "no scavenge in progress; a restart would interrupt it, and a scavenge on another node would overlap with \
          it",
         "wait for the scavenge to finish, or stop it and start it again after the update"]).only(RestartsOrScavenges),
-    check(Theme::Cluster, Code::IN_MEMORY_DATABASE, Refuse, W, Node(cluster::in_memory_database), [
+    check(Theme::Cluster, Code::IN_MEMORY_DATABASE, Refuse(Lasting), W, Node(cluster::in_memory_database), [
         "databases are stored on disk",
         "a database that survives a restart; with MemDb it exists only in the server's memory",
         "turn MemDb off and restart the nodes by hand, one at a time, each after the previous one has caught up; with \
          a waiver, the update fails as soon as it finds that a node has lost its data"]).only(Restarts),
-    check(Theme::Cluster, Code::SCAVENGE_API_DISABLED, Refuse, 0, External, [
+    check(Theme::Cluster, Code::SCAVENGE_API_DISABLED, Refuse(Lasting), 0, External, [
         "scavenge endpoint is enabled",
         "the endpoint /admin/scavenge on every node to be scavenged",
         "set DisableAdminUi to false on the node and restart it, or let the proxy pass /admin/"]).only(Scavenges),
-    check(Theme::Cluster, Code::SCAVENGE_REPLICA_DOWN, Refuse, 0, Node(replicas::needed_by_a_scavenge), [
+    check(Theme::Cluster, Code::SCAVENGE_REPLICA_DOWN, Refuse(MayClear), 0, Node(replicas::needed_by_a_scavenge), [
         "selected replicas are up",
         "every selected replica up",
         "start the replica"]).only(Scavenges),
-    check(Theme::Cluster, Code::SCAVENGE_DISK_SPACE, Refuse, W | A, Node(scavenge::disk_space), [
+    check(Theme::Cluster, Code::SCAVENGE_DISK_SPACE, Refuse(MayClear), W | A, Node(scavenge::disk_space), [
         "enough disk space to scavenge",
         "free space for the files that a scavenge copies before it deletes the originals",
         "extend the volume and its file system, or use fewer threads"]).only(Scavenges),
@@ -270,92 +294,92 @@ pub const CATALOGUE: &[Check] = &[
         "a supervisor that restarts the server process after any exit",
         "set Restart=always, because a node that truncates its log after rejoining exits with code 0"]),
     // The mapping of nodes to instances.
-    check(Theme::Mapping, Code::NO_INSTANCE, Refuse, 0, Survey, [
+    check(Theme::Mapping, Code::NO_INSTANCE, Refuse(Lasting), 0, Survey, [
         "every member has an instance",
         "exactly one instance for each member",
         MAP_EXPLICITLY]),
-    check(Theme::Mapping, Code::SEVERAL_INSTANCES, Refuse, 0, Survey, [
+    check(Theme::Mapping, Code::SEVERAL_INSTANCES, Refuse(MayClear), 0, Survey, [
         "no member matches several instances",
         "exactly one instance for each member",
         MAP_EXPLICITLY]),
-    check(Theme::Mapping, Code::ONE_INSTANCE_TWO_NODES, Refuse, 0, Survey, [
+    check(Theme::Mapping, Code::ONE_INSTANCE_TWO_NODES, Refuse(MayClear), 0, Survey, [
         "no instance matches two members",
         "exactly one instance for each member",
         MAP_EXPLICITLY]),
-    check(Theme::Mapping, Code::INSTANCE_ADDRESS_DIFFERS, Refuse, 0, Survey, [
+    check(Theme::Mapping, Code::INSTANCE_ADDRESS_DIFFERS, Refuse(MayClear), 0, Survey, [
         "configured instances match their addresses",
         "each configured node mapped to the instance that has its address",
         "correct instance_id or address under [clusters.<name>.nodes.<node>] in the worker's configuration; behind \
          NAT, set address_translated = true there"]),
-    check(Theme::Mapping, Code::SHARED_MACHINE, Refuse, 0, Survey, [
+    check(Theme::Mapping, Code::SHARED_MACHINE, Refuse(MayClear), 0, Survey, [
         "no machine is shared with another cluster",
         "machines that no other configured cluster runs on",
         "run each cluster on its own machines, because stopping a shared one takes down a node of both"]),
-    check(Theme::Mapping, Code::OWN_MACHINE, Refuse, 0, Node(mapping::own_machine), [
+    check(Theme::Mapping, Code::OWN_MACHINE, Refuse(MayClear), 0, Node(mapping::own_machine), [
         "worker runs on a separate machine",
         "a worker that keeps running when any node's instance stops",
         "run the worker on a separate machine"]),
-    check(Theme::Mapping, Code::PUBLIC_ADDRESS, Refuse, W | D, Node(mapping::public_address), [
+    check(Theme::Mapping, Code::PUBLIC_ADDRESS, Refuse(Lasting), W | D, Node(mapping::public_address), [
         "addresses persist across a stop",
         "gossip and client addresses that persist across a stop",
         "use private addresses or DNS names that follow the instance, or assign an Elastic IP"]).only(Stops),
     // The instances.
-    check(Theme::Instance, Code::INSTANCE_STATE, Refuse, 0, Node(instance::instance_state), [
+    check(Theme::Instance, Code::INSTANCE_STATE, Refuse(MayClear), 0, Node(instance::instance_state), [
         "instances are running",
         "a running instance",
         "start the instance, or wait for EC2 to finish starting it"]),
-    check(Theme::Instance, Code::INSTANCE_STORE_ROOT, Refuse, D, Node(instance::instance_store_root), [
+    check(Theme::Instance, Code::INSTANCE_STORE_ROOT, Refuse(Lasting), D, Node(instance::instance_store_root), [
         "root device is EBS",
         "an EBS root volume; an instance with an instance store root cannot be stopped",
         REPLACE]).only(Stops),
-    check(Theme::Instance, Code::INSTANCE_STORE_DATA, Refuse, W | D, Node(instance::instance_store_data), [
+    check(Theme::Instance, Code::INSTANCE_STORE_DATA, Refuse(Lasting), W | D, Node(instance::instance_store_data), [
         "no data on instance store volumes",
         "all data on EBS volumes",
         "move the data to an EBS volume; if it is already on one, give every instance store mount nofail in \
          /etc/fstab, or the node will not boot after a stop, and waive this check"]).only(Stops),
-    check(Theme::Instance, Code::STOP_PROTECTION, Refuse, W | D | A, Node(instance::stop_protection), [
+    check(Theme::Instance, Code::STOP_PROTECTION, Refuse(Lasting), W | D | A, Node(instance::stop_protection), [
         "no stop protection",
         "stop protection disabled, because EC2 rejects the stop otherwise",
         "disable stop protection (disableApiStop) until the update has finished"]).only(Stops),
-    check(Theme::Instance, Code::TERMINATE_ON_SHUTDOWN, Refuse, W | D | A, Node(instance::terminate_on_shutdown), [
+    check(Theme::Instance, Code::TERMINATE_ON_SHUTDOWN, Refuse(Lasting), W | D | A, Node(instance::terminate_on_shutdown), [
         "shutdown does not terminate the instance",
         "an instance that stops, and is not terminated, when its operating system shuts down",
         "set instanceInitiatedShutdownBehavior to stop"]).only(ShutsDown),
-    check(Theme::Instance, Code::SPOT_INSTANCE, Refuse, D, Node(instance::spot_instance), [
+    check(Theme::Instance, Code::SPOT_INSTANCE, Refuse(Lasting), D, Node(instance::spot_instance), [
         "no Spot Instances",
         "an On-Demand Instance; the type of a Spot Instance cannot be changed",
         REPLACE]).only(Stops),
-    check(Theme::Instance, Code::HIBERNATION, Refuse, D, Changed(instance::hibernation), [
+    check(Theme::Instance, Code::HIBERNATION, Refuse(Lasting), D, Changed(instance::hibernation), [
         "hibernation is disabled",
         "an instance without hibernation, which prevents a type change",
         REPLACE]),
-    check(Theme::Instance, Code::AUTO_SCALING_GROUP, Refuse, W | D | A, Node(auto_scaling::membership), [
+    check(Theme::Instance, Code::AUTO_SCALING_GROUP, Refuse(MayClear), W | D | A, Node(auto_scaling::membership), [
         "no Auto Scaling group, or the configuration allows it",
         "an instance that is not replaced automatically when it stops",
         "set auto_scaling_groups = \"suspend\" for the cluster in the worker's configuration, so that the worker \
          suspends the group during the update, and attach the policy that `esdb-rollout policy` then prints, with any \
          options that you used before (see docs/how-to/auto-scaling.md)"]).only(Restarts),
-    check(Theme::Instance, Code::AUTO_SCALING_UNREADABLE, Refuse, 0, Cluster(auto_scaling::unreadable), [
+    check(Theme::Instance, Code::AUTO_SCALING_UNREADABLE, Refuse(MayClear), 0, Cluster(auto_scaling::unreadable), [
         "Auto Scaling groups can be read",
         "a description of each Auto Scaling group, to verify its suspension",
         "allow autoscaling:DescribeAutoScalingGroups in the IAM policy of the worker's role, and make sure that the \
          worker can reach Auto Scaling"]).only(Restarts),
-    check(Theme::Instance, Code::AUTO_SCALING_NOT_SUSPENDED, Refuse, 0, Cluster(auto_scaling::not_suspended), [
+    check(Theme::Instance, Code::AUTO_SCALING_NOT_SUSPENDED, Refuse(MayClear), 0, Cluster(auto_scaling::not_suspended), [
         "Auto Scaling groups will not replace a node",
         "HealthCheck and ReplaceUnhealthy suspended by the group's owner or by the worker",
         "set auto_scaling_groups = \"suspend\" for the cluster, or suspend both processes yourself"]).only(Restarts),
-    check(Theme::Instance, Code::AUTO_SCALING_VOLUME, Refuse, W, Node(auto_scaling::volume), [
+    check(Theme::Instance, Code::AUTO_SCALING_VOLUME, Refuse(MayClear), W, Node(auto_scaling::volume), [
         "the database survives a termination",
         "a database volume that is kept if the group terminates the instance, as it does if it is resumed while the \
          node is stopped",
         "set DeleteOnTermination to false for the volume (`aws ec2 modify-instance-attribute --block-device-mappings`), \
          or accept the risk and waive this check"]).only(Restarts),
-    check(Theme::Instance, Code::AUTO_SCALING_REFRESH, Refuse, A, Cluster(auto_scaling::refresh), [
+    check(Theme::Instance, Code::AUTO_SCALING_REFRESH, Refuse(MayClear), A, Cluster(auto_scaling::refresh), [
         "no instance refresh",
         "no instance refresh in progress, because it replaces members",
         "wait for the refresh to finish, or cancel it (`aws autoscaling cancel-instance-refresh`); the worker needs \
          autoscaling:DescribeInstanceRefreshes to tell"]).only(Restarts),
-    check(Theme::Instance, Code::AUTO_SCALING_LEAVING, Refuse, 0, Cluster(auto_scaling::leaving), [
+    check(Theme::Instance, Code::AUTO_SCALING_LEAVING, Refuse(MayClear), 0, Cluster(auto_scaling::leaving), [
         "no voter is leaving its Auto Scaling group",
         "voters that are InService or in Standby, and that their group is not about to replace",
         auto_scaling::LEAVING_REMEDY]).only(Restarts),
@@ -381,17 +405,17 @@ pub const CATALOGUE: &[Check] = &[
         "the autoscaling:SuspendProcesses and autoscaling:ResumeProcesses permissions, which have no dry run",
         "make sure that the worker's role has autoscaling:SuspendProcesses and autoscaling:ResumeProcesses, and that \
          nothing resumes the group during the update"]).only(Restarts),
-    check(Theme::Instance, Code::CLUSTER_MANAGER, Refuse, W | D | A, Node(instance::cluster_manager), [
+    check(Theme::Instance, Code::CLUSTER_MANAGER, Refuse(Lasting), W | D | A, Node(instance::cluster_manager), [
         "no cluster manager",
         "an instance that Kubernetes or another cluster manager does not replace or start automatically",
         "replace the node through that manager, or exclude the instance from it and waive this check"]).only(Restarts),
-    check(Theme::Instance, Code::SCHEDULED_EVENT, Refuse, W | D | A, Member(instance::scheduled_event), [
+    check(Theme::Instance, Code::SCHEDULED_EVENT, Refuse(Lasting), W | D | A, Member(instance::scheduled_event), [
         "no AWS scheduled events",
         "no AWS scheduled event for any instance of the cluster within a day, or at any time if the update has a \
          maintenance window or an approval gate",
         "wait until the event is over, waive this check if it is due, or first move the node to another host (for a \
          scheduled reboot, use Ec2InstanceReboot)"]).only(Restarts),
-    check(Theme::Instance, Code::FENCE, Refuse, W | D, Member(instance::fence), [
+    check(Theme::Instance, Code::FENCE, Refuse(MayClear), W | D, Member(instance::fence), [
         "no fencing tag from another update",
         "no instance tagged by another update, including one in a different event store",
         "identify the other update (the tag value starts with its ID); waive this check or remove the tag only if \
@@ -408,7 +432,7 @@ pub const CATALOGUE: &[Check] = &[
         "no Dedicated Host",
         "an instance that is not bound to a Dedicated Host",
         "make sure that the host has capacity for the target type"]).only(Stops),
-    check(Theme::Instance, Code::CAPACITY_NOT_HELD, Refuse, 0, Node(reservations::capacity_not_held), [
+    check(Theme::Instance, Code::CAPACITY_NOT_HELD, Refuse(Lasting), 0, Node(reservations::capacity_not_held), [
         "capacity can be reserved",
         "an instance that uses open reservations: with the preference `open` and a platform that EC2 reserves, and \
          not in a placement group or on a Dedicated Host",
@@ -418,7 +442,7 @@ pub const CATALOGUE: &[Check] = &[
         "recovery by stop and start is safe",
         "an instance that can be stopped and started as a last resort if its node does not rejoin",
         "no action now; the worker never stops this instance, so recover the node manually if it does not rejoin"]).only(Tasks),
-    check(Theme::Instance, Code::CAPACITY_RESERVATION, Refuse, W | D, Changed(instance::capacity_reservation), [
+    check(Theme::Instance, Code::CAPACITY_RESERVATION, Refuse(Lasting), W | D, Changed(instance::capacity_reservation), [
         "no targeted capacity reservation",
         "no targeted capacity reservation, because it covers only one instance type",
         "set the instance's reservation preference to open; if it targets a group with capacity for the target \
@@ -437,46 +461,46 @@ pub const CATALOGUE: &[Check] = &[
         "the instance type's default CPU options",
         "check the CPU options after the update and after a rollback, because a type change may reset them"]),
     // The target types.
-    check(Theme::Type, Code::UNKNOWN_INSTANCE_TYPE, Refuse, A, Cluster(instance_type::unknown_type), [
+    check(Theme::Type, Code::UNKNOWN_INSTANCE_TYPE, Refuse(Lasting), A, Cluster(instance_type::unknown_type), [
         "instance types exist",
         "an instance type that EC2 offers in the cluster's region",
         "correct the type name; `aws ec2 describe-instance-type-offerings` lists the valid ones"]),
-    check(Theme::Type, Code::TYPE_NOT_OFFERED, Refuse, D | A, Node(instance_type::not_offered), [
+    check(Theme::Type, Code::TYPE_NOT_OFFERED, Refuse(Lasting), D | A, Node(instance_type::not_offered), [
         "target type is offered",
         "an instance type that is offered in every node's Availability Zone",
         ANOTHER_TYPE]),
-    check(Theme::Type, Code::PRESENT_TYPE_NOT_OFFERED, Refuse, W | D | A, Node(instance_type::current_not_offered), [
+    check(Theme::Type, Code::PRESENT_TYPE_NOT_OFFERED, Refuse(Lasting), W | D | A, Node(instance_type::current_not_offered), [
         "current type is still offered",
         "each node's current type still offered in its Availability Zone, because a rollback needs it",
         "resize instead of restarting; for a resize, add a fallback type that is offered and waive this check, \
          accepting that a rollback may be impossible"]).only(Stops),
-    check(Theme::Type, Code::ARCHITECTURE_DIFFERS, Refuse, D, Node(instance_type::architecture), [
+    check(Theme::Type, Code::ARCHITECTURE_DIFFERS, Refuse(Lasting), D, Node(instance_type::architecture), [
         "same architecture",
         "an instance type with the same architecture",
         "choose another type, because an instance cannot change its architecture"]),
-    check(Theme::Type, Code::VIRTUALIZATION_DIFFERS, Refuse, D, Node(instance_type::virtualization), [
+    check(Theme::Type, Code::VIRTUALIZATION_DIFFERS, Refuse(Lasting), D, Node(instance_type::virtualization), [
         "virtualization type is supported",
         "an instance type that supports the image's virtualization type",
         "choose another type, or replace the instance with one launched from an HVM image"]),
-    check(Theme::Type, Code::BOOT_MODE_DIFFERS, Refuse, D, Node(instance_type::boot_mode), [
+    check(Theme::Type, Code::BOOT_MODE_DIFFERS, Refuse(Lasting), D, Node(instance_type::boot_mode), [
         "boot mode is supported",
         "an instance type that supports the image's boot mode",
         ANOTHER_TYPE]),
-    check(Theme::Type, Code::ENA_MISSING, Refuse, D, Node(instance_type::ena), [
+    check(Theme::Type, Code::ENA_MISSING, Refuse(Lasting), D, Node(instance_type::ena), [
         "ENA is enabled if required",
         "ENA enabled if the target type requires it",
         "choose a type that does not require ENA, or install the driver and enable ENA while an update keeps the \
          instance stopped, which needs a standing worker"]),
-    check(Theme::Type, Code::EBS_OPTIMIZED_UNSUPPORTED, Refuse, D, Node(instance_type::ebs_optimized), [
+    check(Theme::Type, Code::EBS_OPTIMIZED_UNSUPPORTED, Refuse(Lasting), D, Node(instance_type::ebs_optimized), [
         "EBS optimization is supported",
         "an instance type that supports EBS optimization if the instance has it enabled",
         "choose a newer type, which is EBS-optimized by default, or disable the setting while an update keeps the \
          instance stopped, which needs a standing worker"]),
-    check(Theme::Type, Code::TOO_MANY_INTERFACES, Refuse, D | A, Node(instance_type::too_many_interfaces), [
+    check(Theme::Type, Code::TOO_MANY_INTERFACES, Refuse(Lasting), D | A, Node(instance_type::too_many_interfaces), [
         "network interfaces are within the limit",
         "an instance type that supports all attached network interfaces",
         "choose a larger type, or detach network interfaces"]),
-    check(Theme::Type, Code::TOO_MANY_VOLUMES, Refuse, D | A, Node(instance_type::too_many_volumes), [
+    check(Theme::Type, Code::TOO_MANY_VOLUMES, Refuse(Lasting), D | A, Node(instance_type::too_many_volumes), [
         "volumes are within the limit",
         "an instance type that supports all attached volumes",
         "choose a larger type, or detach volumes"]),
@@ -500,11 +524,12 @@ pub const CATALOGUE: &[Check] = &[
         "memory does not shrink",
         "at least as much memory as the current type",
         "make sure that the server's caches and index fit in memory"]),
-    check(Theme::Type, Code::TYPE_TOO_SMALL, Warn, W, Cluster(scaling_down::type_too_small), [
+    check(Theme::Type, Code::TYPE_TOO_SMALL, Refuse(Lasting), W, Cluster(scaling_down::type_too_small), [
         "the leader's usage does not exceed a smaller type",
         "at least the vCPUs of the leader's load, and the memory that it uses",
-        "choose a larger type, or let --canary try this one as the leader in the busy hours"]).only(Stops),
-    check(Theme::Type, Code::CANARY_IMPOSSIBLE, Refuse, 0, Cluster(scaling_down::canary_impossible), [
+        "choose a larger type, or let --canary try this one as the leader in the busy hours; or add \
+         `--waive typeTooSmall --why REASON`"]).only(Stops),
+    check(Theme::Type, Code::CANARY_IMPOSSIBLE, Refuse(MayClear), 0, Cluster(scaling_down::canary_impossible), [
         "a voter can be the canary",
         "a resized voter, and another voter to compare it with",
         "select a voter that still needs the new type, in a cluster of several, or omit --canary"]).only(Stops),
@@ -514,36 +539,36 @@ pub const CATALOGUE: &[Check] = &[
         "confirm with the vendor that the license allows another machine of this size for each node; without a \
          valid license, a node may shut down or deny clients access"]),
     // The account.
-    check(Theme::Account, Code::AWS_ACCOUNT_DIFFERS, Refuse, 0, Cluster(environment::account), [
+    check(Theme::Account, Code::AWS_ACCOUNT_DIFFERS, Refuse(MayClear), 0, Cluster(environment::account), [
         "AWS account",
         "credentials for the cluster's `aws_account`",
         USE_THE_ACCOUNT]),
-    check(Theme::Account, Code::EC2_DENIED, Refuse, A, Survey, [
+    check(Theme::Account, Code::EC2_DENIED, Refuse(MayClear), A, Survey, [
         "permission to describe instances and types",
         "AWS credentials that can describe, stop, modify and start the cluster's instances",
         "fix the cause that is stated; a worker needs a profile, a role or environment credentials for this cluster"]),
-    check(Theme::Account, Code::STOP_DENIED, Refuse, A, Cluster(|input| account::permission(input, IamAction::Stop)), [
+    check(Theme::Account, Code::STOP_DENIED, Refuse(MayClear), A, Cluster(|input| account::permission(input, IamAction::Stop)), [
         "permission to stop instances",
         "the ec2:StopInstances permission",
         IAM]).only(Stops),
-    check(Theme::Account, Code::START_DENIED, Refuse, A, Cluster(|input| account::permission(input, IamAction::Start)), [
+    check(Theme::Account, Code::START_DENIED, Refuse(MayClear), A, Cluster(|input| account::permission(input, IamAction::Start)), [
         "permission to start instances",
         "the ec2:StartInstances permission",
         IAM]).only(Stops),
-    check(Theme::Account, Code::MODIFY_DENIED, Refuse, A, Cluster(account::modify_denied), [
+    check(Theme::Account, Code::MODIFY_DENIED, Refuse(MayClear), A, Cluster(account::modify_denied), [
         "permission to change instance types",
         "the ec2:ModifyInstanceAttribute permission",
         IAM]),
-    check(Theme::Account, Code::REBOOT_DENIED, Refuse, A, Cluster(account::reboot_denied), [
+    check(Theme::Account, Code::REBOOT_DENIED, Refuse(MayClear), A, Cluster(account::reboot_denied), [
         "permission to reboot instances",
         "the ec2:RebootInstances permission, for a reboot or for onSilentNode",
         IAM]),
-    check(Theme::Account, Code::TAG_DENIED, Refuse, A, Cluster(account::tag_denied), [
+    check(Theme::Account, Code::TAG_DENIED, Refuse(MayClear), A, Cluster(account::tag_denied), [
         "permission to tag instances",
         "the ec2:CreateTags and ec2:DeleteTags permissions, to tag the current node's instance",
         "allow both actions on these instances in the IAM policy of the worker's role, or set fence = false for the \
          cluster in the worker's configuration"]),
-    check(Theme::Account, Code::RESERVE_DENIED, Refuse, 0, Cluster(reservations::reserve_denied), [
+    check(Theme::Account, Code::RESERVE_DENIED, Refuse(MayClear), 0, Cluster(reservations::reserve_denied), [
         "permission to reserve capacity",
         "the permissions to create, tag and describe capacity reservations",
         RESERVATION_POLICY]).only(HeldCapacity),
@@ -556,7 +581,7 @@ pub const CATALOGUE: &[Check] = &[
         "enough vCPU quota in the account for the target types",
         "check the quota for running On-Demand Instances in Service Quotas"]).only(Stops),
     // Risks during and after the update.
-    check(Theme::Outlook, Code::INFRASTRUCTURE_AS_CODE, Refuse, W | D, Cluster(automation::infrastructure_as_code), [
+    check(Theme::Outlook, Code::INFRASTRUCTURE_AS_CODE, Refuse(Lasting), W | D, Cluster(automation::infrastructure_as_code), [
         "no infrastructure as code recognised",
         "instances whose type no other tool reverts",
         "set the target type in your infrastructure code before the next apply, which would otherwise stop several \

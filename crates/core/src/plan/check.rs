@@ -126,6 +126,8 @@ pub struct Check {
     pub holds: &'static str,
     pub theme: Theme,
     pub severity: Severity,
+    /// Whether its refusal also holds if a worker plans the request later.
+    pub lasting: bool,
     pub waivable: bool,
     /// Whether its failure is part of the plan's digest.
     pub digested: bool,

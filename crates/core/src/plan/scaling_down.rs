@@ -11,7 +11,11 @@ use crate::domain::usage::Usage;
 use crate::event::{PlannedMember, Role};
 use crate::lifecycle::observed::Survey;
 
-fn details<'a>(survey: &'a Survey, instance_type: &InstanceType) -> Option<&'a TypeDetails> {
+const ENOUGH_VCPUS: &str = "at least the vCPUs of the leader's load";
+const ENOUGH_MEMORY: &str = "at least the memory that the leader uses";
+const TRY_A_CANARY: &str = "choose a larger type, or let --canary try this one as the leader in the busy hours";
+
+pub(super) fn details<'a>(survey: &'a Survey, instance_type: &InstanceType) -> Option<&'a TypeDetails> {
     let info = match survey.types.get(instance_type) {
         Some(requested) => requested,
         None => survey.present_types.get(instance_type)?.as_ref().ok()?,
@@ -65,24 +69,67 @@ pub(super) fn type_too_small(input: &CheckInput<'_>) -> Finding {
 
     let usage = input.observed.watch.survey_details().usage.get(&leader.node).copied().unwrap_or_default();
     let smaller = smaller_types(input);
-    Finding::worst(smaller.iter().map(|(name, candidate)| compare_with_usage(name, candidate, &leader.node, usage)))
+    Finding::worst(smaller.iter().map(|(name, candidate)| {
+        let found = describe_usage(name, candidate.details, &leader.node, usage);
+        match fit(candidate, usage) {
+            Fit::LacksVcpus => overloaded(input, found),
+            Fit::LacksMemory => Finding::warned(found).advising(ENOUGH_MEMORY, TRY_A_CANARY),
+            Fit::Unknown => {
+                let found = format!("the load and memory of the leader {} cannot be compared with {name}", leader.node);
+                Finding::unknown(found)
+            }
+            Fit::Suffices => Finding::passed(found),
+        }
+    }))
 }
 
-fn compare_with_usage(name: &InstanceType, candidate: &SmallerType<'_>, leader: &NodeName, usage: Usage) -> Finding {
-    let unknown =
-        || Finding::unknown(format!("the load and memory of the leader {leader} cannot be compared with {name}"));
-    let Some((load, used_bytes)) = usage.load.zip(usage.process_memory) else { return unknown() };
-    let Some((vcpus, memory_mib)) = candidate.details.vcpus.zip(candidate.details.memory_mib) else { return unknown() };
+/// How a smaller type compares with the leader's usage.
+enum Fit {
+    LacksVcpus,
+    /// That only warns, because a server's caches grow with the free memory.
+    LacksMemory,
+    Unknown,
+    Suffices,
+}
 
-    let memory_bytes = memory_mib << 20;
-    let lacks_vcpus = candidate.has_fewer_vcpus && f64::from(vcpus) < load;
-    let lacks_memory = memory_bytes < used_bytes;
+fn fit(candidate: &SmallerType<'_>, usage: Usage) -> Fit {
+    let vcpus_and_load = candidate.details.vcpus.zip(usage.load);
+    if candidate.has_fewer_vcpus && vcpus_and_load.is_some_and(|(vcpus, load)| f64::from(vcpus) < load) {
+        return Fit::LacksVcpus;
+    }
 
-    let memory = gigabytes(memory_bytes);
-    let used = gigabytes(used_bytes);
-    let found =
-        format!("{name} has {vcpus} vCPUs and {memory}; the leader {leader} has a load of {load:.1} and uses {used}");
-    Finding::failed_if(lacks_vcpus || lacks_memory, found)
+    match candidate.details.memory_mib.zip(usage.process_memory) {
+        Some((memory_mib, used_bytes)) if memory_mib << 20 < used_bytes => Fit::LacksMemory,
+        Some(_) if vcpus_and_load.is_some() => Fit::Suffices,
+        Some(_) | None => Fit::Unknown,
+    }
+}
+
+/// The finding for a type with fewer vCPUs than the leader's load.
+fn overloaded(input: &CheckInput<'_>, found: String) -> Finding {
+    // A canary tries the type before it matters, and nothing holds up a rollback.
+    if input.spec.spec().canary.is_some() || input.is_rollback() {
+        return Finding::warned(found).advising(ENOUGH_VCPUS, "watch the write latency, or choose a larger type");
+    }
+
+    // Only a preview runs before the start time, and the present load says little about the load then.
+    if input.request.not_before.is_some_and(|start| start > input.observed.wall) {
+        return Finding::warned(format!("{found}; such a load at the start time would reject the update"));
+    }
+    Finding::failed(found)
+}
+
+fn describe_usage(name: &InstanceType, details: &TypeDetails, leader: &NodeName, usage: Usage) -> String {
+    let vcpus = details.vcpus.map_or("?".to_owned(), |vcpus| vcpus.to_string());
+    let load = usage.load.map_or("?".to_owned(), |load| format!("{load:.1}"));
+    match details.memory_mib.zip(usage.process_memory) {
+        Some((memory_mib, used_bytes)) => format!(
+            "{name} has {vcpus} vCPUs and {}; the leader {leader} has a load of {load} and uses {}",
+            gigabytes(memory_mib << 20),
+            gigabytes(used_bytes)
+        ),
+        None => format!("{name} has {vcpus} vCPUs; the leader {leader} has a load of {load}"),
+    }
 }
 
 pub(super) fn canary_impossible(input: &CheckInput<'_>) -> Finding {

@@ -13,13 +13,16 @@ const SLOWDOWN: [(f64, f64); 5] = [(1.0, 0.0), (0.4, 90.0), (0.2, 190.0), (0.1, 
 /// The share of the leader's load that a follower carries.
 const FOLLOWER_SHARE: f64 = 0.1;
 
+/// The highest load by default, which the smallest types still carry.
+const DEFAULT_LOAD_MAX: f64 = 2.0;
+
 impl World {
     /// Sets how many vCPUs the leader needs. By default any type suffices.
     pub fn set_leader_load(&mut self, vcpus: f64) {
         self.leader_load = Some(vcpus);
     }
 
-    /// Returns the usage that a node's `/stats` reports: a third of its memory, and by default half of its vCPUs.
+    /// Returns the usage that a node's `/stats` reports: a third of its memory, and by default a light load.
     pub fn usage(&self, n: NodeIx) -> Option<Usage> {
         let machine = &self.nodes[n].machine;
         let details = self.facts.type_details(&machine.instance_type, &machine.architecture);
@@ -28,7 +31,7 @@ impl World {
         let share = if self.leader() == Some(n) { 1.0 } else { FOLLOWER_SHARE };
         let load = match self.leader_load {
             Some(leader_load) => Some(leader_load * share),
-            None => details.vcpus.map(|vcpus| f64::from(vcpus) / 2.0),
+            None => details.vcpus.map(|vcpus| (f64::from(vcpus) / 2.0).min(DEFAULT_LOAD_MAX)),
         };
 
         let mut usage = Usage::new(load, memory.map(|memory| memory / 3), memory)?;

@@ -266,9 +266,9 @@ const TABLE: &[Row] = &[
     ("ebsIopsShrink", Failed, Warn, |s| s.world = |w| instance(w).volumes[0].iops = Some(16_000)),
     ("burstableType", Failed, Warn, |s| s.world = |w| of_target(w, |t| t.burstable = Some(true))),
     ("memoryShrinks", Failed, Warn, |s| s.world = |w| of_target(w, |t| t.memory_mib = Some(8192))),
-    ("typeTooSmall", Failed, Warn, |s| s.world = |w| w.set_leader_load(2.5)),
+    ("typeTooSmall", Failed, Refuse, |s| s.world = |w| w.set_leader_load(2.5)),
     // An earlier update has left the leader on the small type.
-    ("typeTooSmall", Failed, Warn, |s| {
+    ("typeTooSmall", Failed, Refuse, |s| {
         s.config.instance_type = "r6i.large".into();
         s.world = |w| {
             w.set_leader_load(2.5);
