@@ -1,9 +1,9 @@
 //! Authenticates API requests.
 //!
 //! With a token file, every request needs a bearer token. The token goes in a header, because another site cannot make
-//! a browser send that header. Without a token file, the server is read-only and listens only on loopback. It then
-//! also refuses requests that a proxy has forwarded and, to prevent DNS rebinding, those whose `Host` is not a loopback
-//! name.
+//! a browser send that header. Without a token file, the server listens only on loopback, and serves only the metrics,
+//! because it cannot recognise every proxy or tell local users apart. It refuses them to the proxies that it does
+//! recognise and, to prevent DNS rebinding, if the `Host` is not a loopback name.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -31,7 +31,7 @@ const EXAMPLE: &str = "use lines such as: ada steer,start,approve TOKEN";
 /// The tokens that the server accepts, each with a name and permissions.
 #[derive(Debug, Default)]
 pub struct Access {
-    /// Empty if no token is required.
+    /// Empty without a token file.
     tokens: Vec<Token>,
 }
 
@@ -73,13 +73,20 @@ impl Access {
 
     /// Creates access rules for a single user who has every permission.
     pub fn for_one(name: &str, token: &str) -> Self {
-        let caller = Caller::new(Some(name), Permission::ALL);
+        let caller = Caller::new(name, Permission::ALL);
         Self { tokens: vec![Token { digest: digest(token), caller }] }
     }
 
+    pub(super) fn has_tokens(&self) -> bool {
+        !self.tokens.is_empty()
+    }
+
     fn caller(&self, headers: &HeaderMap) -> Result<Caller, ApiProblem> {
-        if self.tokens.is_empty() {
-            return Ok(Caller::new(None, []));
+        if !self.has_tokens() {
+            return Err(unauthorized(
+                "the API requires a token, but this worker has none",
+                "start the worker with --tokens FILE (docs/how-to/web-page.md#add-tokens)",
+            ));
         }
 
         let Some(token) = bearer_token(headers) else {
@@ -145,7 +152,7 @@ fn parse_tokens(text: &str) -> Result<Vec<Token>, String> {
         if tokens.iter().any(|other| other.digest == digest) {
             return Err(format!("the token on line {number} is a duplicate; give each user a separate token"));
         }
-        tokens.push(Token { digest, caller: Caller::new(Some(name), permissions) });
+        tokens.push(Token { digest, caller: Caller::new(name, permissions) });
     }
 
     if tokens.is_empty() {
@@ -186,15 +193,15 @@ pub(super) async fn authenticate(State(access): State<Arc<Access>>, mut request:
     }
 }
 
-/// Middleware that refuses, unless tokens are required, a request that is not from this machine's user: one that a proxy
-/// has forwarded, or one from a site whose name resolves to this machine.
-pub(super) async fn require_local(State(access): State<Arc<Access>>, request: Request, next: Next) -> Response {
-    if access.tokens.is_empty()
-        && let Some(problem) = not_local(request.headers())
-    {
-        return problem.into_response();
+/// Middleware for the metrics. They need a token if there are any, and otherwise a request from this machine.
+pub(super) async fn authenticate_scraper(access: State<Arc<Access>>, request: Request, next: Next) -> Response {
+    if access.has_tokens() {
+        return authenticate(access, request, next).await;
     }
-    next.run(request).await
+    match not_local(request.headers()) {
+        Some(problem) => problem.into_response(),
+        None => next.run(request).await,
+    }
 }
 
 fn not_local(headers: &HeaderMap) -> Option<ApiProblem> {
@@ -243,14 +250,13 @@ mod tests {
             "# who may token\n\nada Steer, START,approve_others 0123456789abcdef\n  grafana\tlook  fedcba9876543210 \n";
         let access = Access { tokens: parse_tokens(text).unwrap() };
         let with = |value: &str| HeaderMap::from_iter([(AUTHORIZATION, HeaderValue::from_str(value).unwrap())]);
-        let ada = Caller::new(Some("ada"), [Permission::Steer, Permission::Start, Permission::ApproveOthers]);
+        let ada = Caller::new("ada", [Permission::Steer, Permission::Start, Permission::ApproveOthers]);
         assert_eq!(access.caller(&with("Bearer 0123456789abcdef")), Ok(ada));
-        assert_eq!(access.caller(&with("bearer fedcba9876543210")), Ok(Caller::new(Some("grafana"), [])));
+        assert_eq!(access.caller(&with("bearer fedcba9876543210")), Ok(Caller::new("grafana", [])));
         for bad in ["Bearer 0123456789abcdeF", "Basic 0123456789abcdef", "0123456789abcdef", "Bearer "] {
             assert_eq!(access.caller(&with(bad)).unwrap_err().status, StatusCode::UNAUTHORIZED, "{bad}");
         }
         assert!(access.caller(&HeaderMap::new()).is_err());
-        assert_eq!(Access::default().caller(&HeaderMap::new()), Ok(Caller::new(None, [])));
     }
 
     #[test]

@@ -58,7 +58,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "ADDRESS:PORT", env = "ESDB_ROLLOUT_LISTEN")]
     pub listen: Option<SocketAddr>,
     /// File of access tokens, one per line with a name and permissions, such as `ada steer,start,approve TOKEN`.
-    /// Required unless --listen is a loopback address
+    /// Without it, --listen must be a loopback address, and serves only the metrics
     #[arg(long, value_name = "FILE", env = "ESDB_ROLLOUT_TOKENS", hide_env_values = true)]
     pub tokens: Option<PathBuf>,
 }

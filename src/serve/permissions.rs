@@ -65,8 +65,8 @@ impl Permission {
 /// The authenticated sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Caller {
-    /// The token's name, or `None` if the server has no tokens.
-    pub name: Option<String>,
+    /// The token's name.
+    pub name: String,
     pub permissions: BTreeSet<Permission>,
 }
 
@@ -75,19 +75,14 @@ fn forbidden(error: String, remedy: String) -> ApiProblem {
 }
 
 impl Caller {
-    pub fn new(name: Option<&str>, permissions: impl IntoIterator<Item = Permission>) -> Self {
-        Self { name: name.map(str::to_owned), permissions: permissions.into_iter().chain([Permission::Look]).collect() }
+    pub fn new(name: &str, permissions: impl IntoIterator<Item = Permission>) -> Self {
+        Self { name: name.to_owned(), permissions: permissions.into_iter().chain([Permission::Look]).collect() }
     }
 
     /// Checks one permission, and returns the caller's name.
     pub fn require(&self, permission: Permission) -> Result<&str, ApiProblem> {
         let needed = permission.name();
-        let Some(name) = &self.name else {
-            return Err(forbidden(
-                format!("the `{needed}` permission is required, but this worker has no tokens and is read-only"),
-                "use the command line, or start the worker with --tokens FILE".to_owned(),
-            ));
-        };
+        let name = &self.name;
         if self.permissions.contains(&permission) {
             return Ok(name);
         }
@@ -128,11 +123,11 @@ impl Caller {
     fn authorize_approval(&self, state: &State) -> Result<&str, ApiProblem> {
         let only_others =
             self.permissions.contains(&Permission::ApproveOthers) && !self.permissions.contains(&Permission::Approve);
-        let name = match &self.name {
-            Some(name) if only_others => name,
-            _ => return self.require(Permission::Approve),
-        };
+        if !only_others {
+            return self.require(Permission::Approve);
+        }
 
+        let name = &self.name;
         let requester = state.request.as_ref().and_then(|request| request.by.as_deref());
         let requester = requester.map(str::trim).filter(|requester| !requester.is_empty());
         if requester.is_some_and(|requester| requester.to_lowercase() != name.to_lowercase()) {
@@ -182,9 +177,9 @@ mod tests {
 
     #[test]
     fn approve_others_excludes_the_requester() {
-        let others = Caller::new(Some("Ada"), [Permission::ApproveOthers]);
-        let both = Caller::new(Some("Ada"), [Permission::ApproveOthers, Permission::Approve]);
-        let neither = Caller::new(Some("Ada"), [Permission::Steer, Permission::Start]);
+        let others = Caller::new("Ada", [Permission::ApproveOthers]);
+        let both = Caller::new("Ada", [Permission::ApproveOthers, Permission::Approve]);
+        let neither = Caller::new("Ada", [Permission::Steer, Permission::Start]);
         for (by, expected) in [
             (Some("bob"), None),
             (Some(" ada "), Some("Ada requested this update")),
@@ -204,11 +199,10 @@ mod tests {
     #[test]
     fn approving_unverified_data_requires_waive() {
         let state = state(Some("bob"), Gate::DataUnknown);
-        let approves = Caller::new(Some("ada"), [Permission::Approve]);
+        let approves = Caller::new("ada", [Permission::Approve]);
         assert!(approves.authorize(SteeringCommand::Approve, &state).unwrap_err().error.contains("`waive`"));
         assert_eq!(
-            Caller::new(Some("ada"), [Permission::Approve, Permission::Waive])
-                .authorize(SteeringCommand::Approve, &state),
+            Caller::new("ada", [Permission::Approve, Permission::Waive]).authorize(SteeringCommand::Approve, &state),
             Ok("ada")
         );
     }

@@ -21,7 +21,7 @@ use jiff::tz::TimeZone;
 use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde::{Deserialize, Serialize};
 
-use super::access::{authenticate, require_local};
+use super::access::{authenticate, authenticate_scraper};
 use super::cache::{ClusterUpdates, Summary, UpdateCache};
 use super::permissions::{Caller, Permission};
 use super::problem::{ApiProblem, MAX_BODY_KIB};
@@ -56,8 +56,10 @@ const HEADERS: [(HeaderName, &str); 4] = [
 ];
 
 pub(super) fn router(server: Arc<ServerState>) -> Router {
-    let api = Router::new()
+    let metrics = Router::new()
         .route("/metrics", get(scrape))
+        .route_layer(from_fn_with_state(server.access.clone(), authenticate_scraper));
+    let api = Router::new()
         .route(
             "/api/openapi.json",
             get(|| async { ([(CONTENT_TYPE, "application/json")], include_str!("openapi.json")) }),
@@ -75,11 +77,11 @@ pub(super) fn router(server: Arc<ServerState>) -> Router {
         .route("/api/updates/:id/:command", post(steer))
         .layer(DefaultBodyLimit::max(MAX_BODY_KIB << 10))
         .route_layer(from_fn_with_state(server.access.clone(), authenticate));
-    api.merge(page::routes())
+    api.merge(metrics)
+        .merge(page::routes(&server.access))
         .fallback(not_found)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(from_fn(links::with_prefix))
-        .layer(from_fn_with_state(server.access.clone(), require_local))
         .layer(map_response(add_security_headers))
         .with_state(server)
 }
@@ -154,7 +156,7 @@ pub(super) struct Clusters {
     worker: WorkerName,
     version: &'static str,
     /// The name of the caller's token.
-    you: Option<String>,
+    you: String,
     /// The permissions of the caller's token.
     may: BTreeSet<Permission>,
     /// Whether the caller has the `steer` permission.

@@ -128,8 +128,8 @@ fn nodes_and_the_page_find_the_instances_of_unmapped_nodes() {
     assert_outcome(fixture.outcome(&["init"]), 0, &[]);
 
     let address = fixture.node(9);
-    let _worker = fixture.command(&["worker", "--listen", &address]).spawn("worker");
-    let get = |path: &str| fixture.send(fixture.http.get(format!("http://{address}{path}"))).ok();
+    let _worker = fixture.spawn_serving_worker(&address);
+    let get = |path: &str| fixture.get_from_worker(&address, path).ok();
     let ec2_reads = |metrics: String| -> u32 {
         let counts = metrics.lines().filter(|line| line.contains("ec2_call") && line.contains("_count{"));
         counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum()

@@ -10,14 +10,15 @@ use crate::fixture::Fixture;
 fn open_pages_get_their_events_and_do_not_starve_the_metrics() {
     let fixture = Fixture::initialised();
     let address = format!("{}.1:2120", fixture.net);
-    let mut worker = fixture.command(&["worker", "--listen", &address]).spawn("worker");
+    let mut worker = fixture.spawn_serving_worker(&address);
     let update = fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--gates", "eachNode"]);
     fixture.wait_for_event(&mut worker, update.trim(), "UpdatePlanned");
 
     let get = |path: &str, expected: &str| {
         let mut stream = TcpStream::connect(&address).unwrap();
         stream.set_read_timeout(Some(Duration::from_secs(45))).unwrap();
-        stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: localhost\r\n\r\n").as_bytes()).unwrap();
+        let headers = format!("host: localhost\r\nauthorization: Bearer {}", Fixture::TOKEN);
+        stream.write_all(format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).unwrap();
         assert!(BufReader::new(&stream).lines().any(|line| line.expect(path).contains(expected)), "{path}");
         stream
     };

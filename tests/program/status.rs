@@ -188,18 +188,18 @@ fn a_node_that_an_update_left_down_raises_an_alert_only_until_it_serves() {
     let (update, follower, _) = beside_a_stopped_voter(&fixture);
     fixture.run_ok(&["cancel", &update]);
     let address = fixture.node(9);
-    let _worker = fixture.command(&["worker", "--listen", &address]).spawn("worker");
+    let _worker = fixture.spawn_serving_worker(&address);
     wait_until("the end", 90, || fixture.output_of(&["status"]).contains("ended: "));
 
     // Whether the API, `list` and `status` each report a node as down.
     let alerts = || {
-        let api = fixture.send(fixture.http.get(format!("http://{address}/api/updates/{update}"))).unwrap();
+        let api = fixture.get_from_worker(&address, &format!("/api/updates/{update}")).unwrap();
         assert!(api.contains("notRunning"), "{api}");
         [api, fixture.run_ok(&["list"]), fixture.run_ok(&["status", &update])].map(|text| text.contains("DOWN"))
     };
     assert_eq!(alerts(), [true; 3]);
     wait_until("the start command on the page", 20, || {
-        let clusters = fixture.send(fixture.http.get(format!("http://{address}/api/clusters"))).unwrap();
+        let clusters = fixture.get_from_worker(&address, "/api/clusters").unwrap();
         let alert = &serde_json::from_str::<Value>(&clusters).unwrap()["clusters"][0]["notices"][0];
         alert["code"] == "voterDown" && alert["remedy"].to_string().contains("start-instances")
     });

@@ -150,6 +150,8 @@ fn plain_text(html: &str) -> String {
     text.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&").to_lowercase()
 }
 
+const TOKEN: &str = "0123456789abcdef";
+
 struct Page {
     at: SocketAddr,
     client: reqwest::Client,
@@ -157,7 +159,7 @@ struct Page {
 
 impl Page {
     async fn get(&self, path: &str) -> String {
-        let answer = self.client.get(format!("http://{}{path}", self.at)).send().await.unwrap();
+        let answer = self.client.get(format!("http://{}{path}", self.at)).bearer_auth(TOKEN).send().await.unwrap();
         answer.error_for_status().unwrap().text().await.unwrap()
     }
 
@@ -273,7 +275,7 @@ async fn run_with_fault(name: &str) -> bool {
     let faults = Fault::by_name(name, &config, TARGET).into_iter().collect();
     let rig = Rig::new(WorldConfig { faults, ..config });
     let at: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
-    let worker = beside(rig.worker(0), &configured(), Default::default(), at, Access::new(at, None).unwrap());
+    let worker = beside(rig.worker(0), &configured(), Default::default(), at, Access::for_one("ada", TOKEN));
     let page = Page { at, client: reqwest::Client::new() };
 
     let alerts = Arc::new(Mutex::new(Vec::new()));

@@ -485,25 +485,35 @@ async fn tokens_and_host_names_control_access() {
         assert_eq!(steered, command_status, "{token:?}");
     }
 
-    let (_worker, open) = Served::start(rig.worker(0), None);
-    assert_eq!(open.get("/api/clusters").await.status(), 200);
-    assert_eq!(
-        open.steer(rig.update, "cancel", json!({ "why": "x" })).await.0,
-        403,
-        "without tokens the API is read-only"
-    );
+    // Without tokens, nothing in the API is served, whatever the request has.
+    let (_worker, mut open) = Served::start(rig.worker(0), None);
+    let page = open.get("/").await.text().await.unwrap();
+    assert!(page.contains("--tokens tokens") && !page.contains("<script"), "{page}");
 
-    // Without tokens, the server refuses other host names, which prevents DNS rebinding.
-    for path in ["/", "/api/clusters", "/metrics"] {
-        let by_another_name = open.request(Method::GET, path).header(HOST, "rebound.example").send().await.unwrap();
-        assert_eq!(by_another_name.status(), 403, "{path}");
-
-        // It also refuses what a proxy on this machine has forwarded.
-        for header in ["Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Prefix"] {
-            let forwarded = open.request(Method::GET, path).header(header, "x").send().await.unwrap();
-            assert_eq!(forwarded.status(), 403, "{path}, {header}");
-            assert!(forwarded.text().await.unwrap().contains("--tokens"), "{path}, {header}");
+    let document: Value = serde_json::from_str(include_str!("../../src/serve/openapi.json")).unwrap();
+    let api_paths = document["paths"].as_object().unwrap().iter().filter(|(path, _)| path.starts_with("/api/"));
+    for (template, item) in api_paths {
+        let path = template.replace("{id}", &rig.update.to_string()).replace(['{', '}'], "");
+        let methods = [Method::GET, Method::POST, Method::PUT];
+        for method in methods.into_iter().filter(|method| item.get(method.as_str().to_lowercase()).is_some()) {
+            for token in [None, Some(ADA)] {
+                open.token = token;
+                let response = open.request(method.clone(), &path).header("Via", "proxy").send().await.unwrap();
+                assert_eq!(response.status(), 401, "{method} {path}");
+                let response = open.request(method.clone(), &path).send().await.unwrap();
+                assert_eq!(response.status(), 401, "{method} {path}");
+                assert!(response.text().await.unwrap().contains("--tokens FILE"), "{method} {path}");
+            }
         }
+    }
+
+    // The metrics are served, but not under another host name, which prevents DNS rebinding, nor through a proxy.
+    open.token = None;
+    assert_eq!(open.get("/metrics").await.status(), 200);
+    for header in [HOST.as_str(), "Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Prefix"] {
+        let response = open.request(Method::GET, "/metrics").header(header, "other.example").send().await.unwrap();
+        assert_eq!(response.status(), 403, "{header}");
+        assert!(response.text().await.unwrap().contains("--tokens"), "{header}");
     }
 }
 
@@ -687,7 +697,7 @@ async fn the_list_labels_a_rolled_back_update() {
     let next = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
     next.append(request("m6i.2xlarge").into(), 500).await;
     next.until("WorkerAssigned", 1).await;
-    let (_worker, served) = Served::start(rig.worker(1), None);
+    let (_worker, served) = Served::start(rig.worker(1), Some(TOKENS));
     tokio::time::resume();
 
     let list = served.until("/api/updates", is_complete).await;
@@ -876,7 +886,7 @@ async fn ended_updates_are_read_once_and_only_on_demand() {
     let rig = Rig::new(quick_world(73));
     write_completed_updates(&rig, MANY as u128).await;
     let reads = Arc::new(Reads::default());
-    let (_worker, served) = Served::start(tapped(&rig, reads.clone()).worker(0), None);
+    let (_worker, served) = Served::start(tapped(&rig, reads.clone()).worker(0), Some(TOKENS));
     tokio::time::sleep(Duration::from_secs(600)).await;
     assert_eq!(reads.0.load(Ordering::Relaxed), 0, "nothing is read without a client");
 
@@ -924,7 +934,7 @@ async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
     tokio::time::resume();
 
     for (delay_ms, listed, is_loading) in [(100, 32, false), (60_000, 1, true)] {
-        let (_worker, served) = Served::start(tapped(&rig, Arc::new(SlowReads(delay_ms))).worker(0), None);
+        let (_worker, served) = Served::start(tapped(&rig, Arc::new(SlowReads(delay_ms))).worker(0), Some(TOKENS));
         let list = served.json("/api/updates").await;
         assert_eq!(list["updates"].as_array().unwrap().len(), listed, "{list}");
         assert_eq!(list["loading"], is_loading);
@@ -936,7 +946,7 @@ async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failed_read_does_not_advance_the_last_read_time() {
     let outage = Arc::new(Away::default());
-    let (_worker, served) = Served::start(tapped(&Rig::new(quick_world(79)), outage.clone()).worker(0), None);
+    let (_worker, served) = Served::start(tapped(&Rig::new(quick_world(79)), outage.clone()).worker(0), Some(TOKENS));
     tokio::time::resume();
     let last_read = async || {
         let metrics = served.get("/metrics").await.text().await.unwrap();
@@ -1011,6 +1021,9 @@ async fn alerts_and_dashboard_use_only_exported_metrics() {
     let queries: Vec<&str> = targets.map(|target| target["expr"].as_str().unwrap()).collect();
     assert!(queries.len() > 8, "{queries:?}");
 
+    // The rules group by `cluster`, which a label of the scraped target would otherwise replace.
+    assert!(include_str!("../../docs/how-to/monitor.md").contains("job_name: esdb-rollout\n    honor_labels: true\n"));
+
     let exported = metrics_in(&text);
     let alert_rules = include_str!("../../packaging/prometheus/esdb-rollout.rules.yml");
     for expression in queries.iter().copied().chain([alert_rules]) {
@@ -1044,7 +1057,7 @@ async fn a_data_loss_is_exported_with_the_time_at_which_its_update_ended() {
     tokio::time::sleep(Duration::from_secs(600)).await;
     rig.append(RollbackRequested::default().into(), 9).await;
     tokio::time::resume();
-    let (_worker, served) = Served::start(rig.worker(1), None);
+    let (_worker, served) = Served::start(rig.worker(1), Some(TOKENS));
 
     served.until("/api/updates", is_complete).await;
     let text = served.get("/metrics").await.text().await.unwrap();
