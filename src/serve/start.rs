@@ -16,6 +16,7 @@ use super::ServerState;
 use super::links::link;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
+use crate::app::deleted_id::refuse_if_deleted;
 use crate::app::failure::Failure;
 use crate::app::follow_up::prepare;
 use crate::app::names::fresh_id;
@@ -117,6 +118,7 @@ pub(super) async fn start(
     let by = caller.require(Permission::Start)?;
     let submission = parse_body(body)?.into_submission(by, &server.config)?;
     authorize_submission(caller, &submission)?;
+    refuse_if_deleted(&*server.log, update).await?;
 
     let cluster = &submission.request.cluster;
     let events = encode_request(update, &submission, &*server.clock)?;

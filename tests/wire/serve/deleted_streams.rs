@@ -17,7 +17,7 @@ async fn a_released_update_without_a_stream_is_neither_running_nor_the_latest() 
         later.delete(later.update.stream().as_str(), how).await;
     }
 
-    let (_worker, served) = Served::start(rig.worker(9), None);
+    let (_worker, served) = Served::start(rig.worker(9), Some(TOKENS));
     tokio::time::resume();
 
     served.until("/api/updates", is_complete).await;
@@ -27,4 +27,12 @@ async fn a_released_update_without_a_stream_is_neither_running_nor_the_latest() 
         assert!(metrics.contains(&line), "{line}{metrics}");
     }
     assert_eq!(served.json("/api/clusters").await["clusters"][0]["update"]["update"], json!(rig.update));
+
+    // Their IDs cannot be used again.
+    for number in [2, 3] {
+        let update = UpdateId(Uuid::from_u128(number));
+        let (status, problem) = served.start_once(update, &json!({ "targetInstanceType": "m6i.2xlarge" })).await;
+        assert_eq!(status, 409, "{problem}");
+        assert_error_contains(&problem, "deleted or truncated");
+    }
 }

@@ -2,8 +2,12 @@
 
 use std::sync::atomic::AtomicUsize;
 
+use esdb_rollout::codec::access::event_after;
+use esdb_rollout::ports::Expected;
+use esdb_rollout::sim::model::Write;
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
+use serde_json::json;
 
 use super::*;
 
@@ -61,6 +65,40 @@ async fn a_repeated_job_makes_one_update_wherever_it_was_killed() {
 
         assert_eq!(fixture.updates().await, [ID], "{when:?}");
         assert_eq!(fixture.truth.check(), [1, 1, 1], "{when:?}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_id_of_a_deleted_or_truncated_history_is_refused() {
+    for loss in ["soft delete", "tombstone", "some truncated", "all truncated", "expired"] {
+        let fixture = Fixture::new(vec![]).await;
+        let restart = job("--strategy restart --nodes esdb-1 --yes");
+        assert_eq!(fixture.apply(&restart).result().await, Ok(Exit::Completed));
+
+        let stream = ID.stream();
+        let set_metadata = async |data| {
+            let metadata_stream = stream.metadata_stream();
+            let event = event_after(&metadata_stream, None, "$metadata", data);
+            fixture.rig.log.append(&metadata_stream, Expected::NoStream, vec![event]).await.unwrap();
+        };
+        let length = fixture.rig.log.read_last(&stream).await.unwrap().unwrap().revision.next();
+        match loss {
+            "soft delete" => fixture.rig.delete(stream.as_str(), Write::Delete).await,
+            "tombstone" => fixture.rig.delete(stream.as_str(), Write::Tombstone).await,
+            "some truncated" => set_metadata(json!({ "$tb": 3 })).await,
+            "all truncated" => set_metadata(json!({ "$tb": length.0 })).await,
+            _ => set_metadata(json!({ "$maxAge": 60 })).await,
+        }
+        sleep(Duration::from_secs(120)).await;
+
+        let (exit, refusal) = fixture.apply(&restart).result().await.expect_err(loss);
+        assert_eq!(exit, Exit::Refused, "{loss}: {refusal}");
+        assert!(refusal.contains("deleted or truncated") && refusal.contains("another id"), "{loss}: {refusal}");
+
+        // The cluster is not blocked.
+        let another = format!("--strategy restart --nodes esdb-1 --yes --id {}", Uuid::from_u128(0x1e));
+        assert_eq!(fixture.apply(&another).result().await, Ok(Exit::Completed), "{loss}");
+        assert_eq!(fixture.truth.check(), [2, 0, 0], "{loss}");
     }
 }
 

@@ -1,6 +1,7 @@
 //! What `apply` is asked to do. It is read first, because its cluster determines which credentials are needed.
 
 use super::{ApplyArgs, only_from};
+use crate::app::deleted_id::refuse_if_deleted;
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::app::request::Submission;
@@ -9,7 +10,7 @@ use crate::app::tracked::Tracked;
 use crate::app::trust::Trust;
 use crate::app::unfinished::{is_same_request, read_if_any_even_without_leader};
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::event::UpdateRequested;
 use crate::exit::Exit;
 use crate::views::plain;
@@ -50,7 +51,7 @@ impl Task {
 /// Reads the update of `--id`, if it exists.
 ///
 /// # Errors
-/// Refuses an update that has another request.
+/// Refuses an update that has another request, or whose history was deleted.
 pub(super) async fn requested_earlier(
     worker: &Worker,
     id: Option<UpdateId>,
@@ -58,6 +59,11 @@ pub(super) async fn requested_earlier(
 ) -> Result<Option<Tracked>, Failure> {
     let Some(id) = id else { return Ok(None) };
     let tracked = read_to_continue(worker, id).await?;
+    // An intact history needs no further read, which would fail while the event store waits for the update's node.
+    let is_intact = tracked.history.recorded().first().is_some_and(|first| first.revision == Revision(0));
+    if !is_intact {
+        refuse_if_deleted(&*worker.log, id).await?;
+    }
     if tracked.is_empty() {
         return Ok(None);
     }
