@@ -1,6 +1,6 @@
 //! What `resume` asks and stores, for an update that no process runs. `INSTA_UPDATE=always` rewrites the snapshots.
 
-use super::{CONFIRM, CTRL_C, CTRL_D, RESUME_HERE, RUN_HERE, STAGING, Terminal, assert_shows};
+use super::{CONFIRM, CTRL_C, CTRL_D, READY, RESUME_HERE, RUN_HERE, STAGING, Terminal, assert_shows};
 use crate::fixture::screen::{masked, of_command, render};
 use crate::fixture::{exit, wait_until};
 
@@ -113,6 +113,30 @@ fn one_resume_completes_a_resize_that_was_killed_with_a_voter_down() {
     assert!(result.starts_with("yes\nCompleted: "), "{result}");
     assert_eq!(terminal.resized(), 1);
     assert_eq!(terminal.resumptions() + terminal.events("CommandRefused").len(), 0);
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_yes_starts_the_stopped_voter_although_the_quorum_was_lost_during_the_question() {
+    let mut terminal = Terminal::open();
+    terminal.runs("apply --target-type m6i.xlarge --nodes esdb-1 --yes").until(&["stopping"]);
+    terminal.kills();
+    wait_until("the lease to expire", 90, || terminal.fixture.output_of(&["status"]).contains("noWorker"));
+
+    terminal.runs("resume").asks(RESUME_HERE);
+    let world = terminal.fixture.world().clone();
+    let state_of = |n| world.with(|w| w.instance_state(n).to_string());
+    world.with(|w| w.stop_instances(&[w.instance_of(1).clone()])).unwrap();
+    wait_until("the loss of the quorum", 60, || state_of(1) == "stopped" && world.with(|w| w.leader()).is_none());
+    assert_eq!(state_of(0), "stopped");
+
+    let shown = terminal.types("yes\n").until(&["nothing has to be recorded", READY]);
+    assert!(!shown.ends_with(READY), "{shown}");
+
+    // A process without the lease first waits for a minute without writes.
+    wait_until("the start of the update's voter", 180, || state_of(0) != "stopped");
+    terminal.kills();
+    assert_eq!(state_of(1), "stopped");
 }
 
 #[test]

@@ -32,6 +32,7 @@ use crate::cli::wire::Adapters;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::Event;
+use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::follow_up::Meaning;
 use crate::views::current_node::last_known;
@@ -92,22 +93,37 @@ impl Control<'_> {
     ) -> Outcome {
         let active = self.active_update(shown).await;
         let consent = self.ask(shown, &question, &active).await;
+        let runs_here = question.runs_here;
         let checked = match (consent, question.if_unanswered) {
             (Consent::Declined, _) => Err(question.not_confirmed),
             (Consent::Unanswered, Silence::Fail(remedy)) => Err(question.not_confirmed.with_remedy(remedy)),
             (Consent::Given, _) | (Consent::Unanswered, Silence::Record(_)) => self.recheck(shown, resolve).await,
         };
+
+        let is_agreed_to_run = runs_here && consent == Consent::Given;
         let current = match checked {
             Ok(current) => current,
             Err(failure) => {
-                let Some(recovery) = self.recovery(active, question.runs_here).await else { return Err(failure) };
+                if is_agreed_to_run && let Some(accepted) = accept_without_the_store(shown, &failure) {
+                    return Ok(Some(accepted));
+                }
+                let Some(recovery) = self.recovery(active, runs_here).await else { return Err(failure) };
                 return Err(failure.with_remedy(recovery));
             }
         };
 
         // A worker or another `apply` may have taken the update over during the question.
-        let cluster = if question.runs_here { self.cluster_to_run(&current).await } else { None };
-        let Some(cluster) = cluster else { return self.record_only(&current).await };
+        let cluster = if runs_here { self.cluster_to_run(&current).await } else { None };
+        let Some(cluster) = cluster else {
+            // That check also fails if the event store was lost just now.
+            if is_agreed_to_run
+                && let Err(failure) = Tracked::read(self.log, self.clock, current.subject.update).await
+                && let Some(accepted) = accept_without_the_store(&current, &failure)
+            {
+                return Ok(Some(accepted));
+            }
+            return self.record_only(&current).await;
+        };
         let update = self.record_to_run(&current).await?;
         if consent != Consent::Given
             && let Meaning::Append(command) = &current.resolution.meaning
@@ -231,6 +247,19 @@ impl Control<'_> {
         let condition = if was_unattended && new_events == 0 { "" } else { "if no process is running the update, " };
         Some(plain(&format!("{condition}to bring {node} back: {}", recover_command(active.cluster()?))))
     }
+}
+
+/// The update to run, if the event store is unreachable and the command has nothing to record. That store may be waiting
+/// for the update's node, which `apply` can start. `apply` lifts no pause, and leaves a lease to a live holder.
+fn accept_without_the_store(resolved: &Resolved, failure: &Failure) -> Option<Accepted> {
+    let Meaning::Continue { update, resume: None } = resolved.resolution.meaning else { return None };
+    if failure.exit() != Exit::Unreachable {
+        return None;
+    }
+
+    let cluster = resolved.affected().cluster()?.clone();
+    note("the event store is unreachable, but nothing has to be recorded, so this command continues");
+    Some(Accepted { update, cluster })
 }
 
 /// A read that only a question needs does not change the command's result.
