@@ -4,7 +4,9 @@
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
+use esdb_rollout::domain::gossip_calls::{GossipCalls, OwnCalls};
 use esdb_rollout::domain::ids::Address;
+use esdb_rollout::domain::license::License;
 use esdb_rollout::esdb::{AdminConfig, HttpAdmin};
 use esdb_rollout::ports::ClusterAdmin;
 use serde_json::Value;
@@ -62,7 +64,7 @@ async fn the_adapter_reads_the_recorded_responses_of_each_version() {
         let disk = admin.disk(&node).await.unwrap().expect("a disk");
         assert_eq!(disk.mount.as_str(), MOUNT, "{version}");
         assert_eq!(disk.total, 2 << 30, "{version}");
-        assert_eq!(admin.has_license(&node).await, Ok(false), "{version}");
+        assert_eq!(admin.license(&node).await, Ok(License::Absent), "{version}");
     }
 }
 
@@ -89,13 +91,18 @@ async fn the_simulator_responds_like_each_recorded_version() {
 }
 
 #[tokio::test]
-async fn the_adapter_reads_from_the_metrics_whether_a_node_has_accepted_a_peer() {
+async fn the_adapter_reads_from_the_metrics_that_calls_succeed_in_both_directions() {
     for (version, _) in RECORDINGS {
         let cluster = Cluster::start(config(version)).await;
         let follower = cluster.follower();
         let address = cluster.world.with(|w| w.address(follower).clone());
-        cluster.until("a peer has called", |w| w.accepted_peer_calls(follower) > Some(0)).await;
-        assert_eq!(admin().has_accepted_a_peer(&address).await, Ok(Some(true)), "{version}");
+        cluster
+            .until("both have called", |w| {
+                w.gossip_counts(follower).is_ok_and(|counts| counts.accepted > 0 && counts.succeeded > 0)
+            })
+            .await;
+        let healthy = GossipCalls { has_accepted: true, own: OwnCalls::SomeSucceeded };
+        assert_eq!(admin().gossip_calls(&address).await, Ok(Some(healthy)), "{version}");
         cluster.wire.shutdown().await;
     }
 }
@@ -110,7 +117,7 @@ async fn the_root_disk_is_ignored_only_on_the_versions_that_always_report_it() {
         w.install_license(64);
         w.has_run_for(std::time::Duration::from_secs(60));
     });
-    assert_eq!(admin.has_license(node).await, Ok(true));
+    assert_eq!(admin.license(node).await, Ok(License::Validated));
 
     // The version, the database's mount point, and the disk that the adapter returns. Each node reports `/`.
     let cases = [("24.10.0", "/data", None), ("24.10.1", "/data", None), ("24.10.14", "/", Some("/"))];

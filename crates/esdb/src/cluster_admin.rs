@@ -12,7 +12,9 @@ use super::unary::{Empty, SetNodePriorityReq};
 use super::{gossip, metrics, projections, subscription_groups};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, ServerVersion, View};
 use esdb_rollout_core::domain::disk::Disk;
+use esdb_rollout_core::domain::gossip_calls::GossipCalls;
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::license::License;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
@@ -150,19 +152,18 @@ impl ClusterAdmin for HttpAdmin {
         Ok(disk)
     }
 
-    async fn has_license(&self, node: &Address) -> Result<bool, NodeError> {
-        // The body is not read. If the vendor's license server is unreachable, a node grants itself a temporary
-        // license that has `isValid: false` but enables every feature.
+    async fn license(&self, node: &Address) -> Result<License, NodeError> {
         match self.get_authenticated(node, "/license").await {
-            Ok(_) => Ok(true),
-            Err(NodeError::Status { status: 404, .. }) => Ok(false),
+            Ok(body) if gossip::is_license_validated(&body) => Ok(License::Validated),
+            Ok(_) => Ok(License::Temporary),
+            Err(NodeError::Status { status: 404, .. }) => Ok(License::Absent),
             Err(error) => Err(error),
         }
     }
 
-    async fn has_accepted_a_peer(&self, node: &Address) -> Result<Option<bool>, NodeError> {
+    async fn gossip_calls(&self, node: &Address) -> Result<Option<GossipCalls>, NodeError> {
         match self.get_authenticated(node, "/metrics").await {
-            Ok(body) => Ok(Some(metrics::has_accepted_a_peer(&body))),
+            Ok(body) => Ok(metrics::gossip_calls(&body)),
             Err(NodeError::Status { status: 401 | 403 | 404, .. }) => Ok(None),
             Err(error) => Err(error),
         }

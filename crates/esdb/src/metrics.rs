@@ -1,39 +1,87 @@
 //! Reads a node's `/metrics`, which is in Prometheus's text format.
 
-/// The name of the series that counts authorised gossip calls, without its prefix: `eventstore` or `kurrentdb`.
-const GOSSIP_CALLS: &str = "_gossip_processing_duration_seconds_count";
+use esdb_rollout_core::domain::gossip_calls::{GossipCalls, OwnCalls};
 
-/// Whether the node has accepted a gossip call from a peer. The series is absent until its first call.
-pub(super) fn has_accepted_a_peer(body: &[u8]) -> bool {
-    String::from_utf8_lossy(body).lines().filter_map(calls_from_peers).any(|count| count > 0.0)
-}
+/// The series that count gossip calls, without their prefix: `eventstore` or `kurrentdb`.
+const RECEIVED: &str = "_gossip_processing_duration_seconds_count";
+const SENT: &str = "_gossip_latency_seconds_count";
 
-/// The value in a line `name{labels} value [timestamp]`, if it counts calls from peers.
-fn calls_from_peers(line: &str) -> Option<f64> {
-    let (name, rest) = line.split_once('{')?;
-    let (labels, sample) = rest.rsplit_once('}')?;
-    if !name.ends_with(GOSSIP_CALLS) || !labels.contains(r#"activity="push-from-peer""#) {
+/// The gossip calls that a node has counted, or `None` if it has no series about gossip. A series is absent until its
+/// first call.
+pub(super) fn gossip_calls(body: &[u8]) -> Option<GossipCalls> {
+    let body = String::from_utf8_lossy(body);
+    let samples: Vec<Sample<'_>> = body.lines().filter_map(gossip_sample).collect();
+    if samples.is_empty() {
         return None;
     }
-    sample.split_whitespace().next()?.parse().ok()
+
+    let has_counted = |series, activity, status| samples.iter().any(|sample| sample.counts(series, activity, status));
+    let has_succeeded = has_counted(SENT, "push-to-peer", "successful");
+    let has_failed = has_counted(SENT, "push-to-peer", "failed");
+    Some(GossipCalls {
+        has_accepted: has_counted(RECEIVED, "push-from-peer", "successful"),
+        own: OwnCalls::of(has_succeeded, has_failed),
+    })
+}
+
+/// A line `name{labels} value [timestamp]`.
+struct Sample<'a> {
+    name: &'a str,
+    labels: &'a str,
+    value: f64,
+}
+
+impl Sample<'_> {
+    fn counts(&self, series: &str, activity: &str, status: &str) -> bool {
+        let has_label = |name, value| self.labels.contains(&format!(r#"{name}="{value}""#));
+        self.name.ends_with(series)
+            && has_label("activity", activity)
+            && has_label("status", status)
+            && self.value > 0.0
+    }
+}
+
+fn gossip_sample(line: &str) -> Option<Sample<'_>> {
+    let (name, rest) = line.split_once('{')?;
+    if !name.contains("_gossip_") {
+        return None;
+    }
+
+    let (labels, sample) = rest.rsplit_once('}')?;
+    let value = sample.split_whitespace().next()?.parse().ok()?;
+    Some(Sample { name, labels, value })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// The lines of one node after another, each under a comment.
+    const RECORDED: &str = include_str!("../../../tests/fixtures/recorded/26.0.3/gossip-calls.txt");
+
     #[test]
-    fn only_a_count_of_calls_from_peers_is_an_accepted_call() {
+    fn the_recorded_metrics_show_both_directions() {
+        let calls = |has_accepted, own| Some(GossipCalls { has_accepted, own });
+        let healthy = calls(true, OwnCalls::SomeSucceeded);
+        let denying = calls(false, OwnCalls::SomeSucceeded);
+        let denied = calls(true, OwnCalls::AllFailed);
+
+        let found: Vec<_> = RECORDED.split("\n# ").map(|node| gossip_calls(node.as_bytes())).collect();
+        assert_eq!(found, [healthy, denying, denied, healthy]);
+    }
+
+    #[test]
+    fn other_series_about_gossip_count_no_call_but_make_the_metrics_readable() {
+        let no_calls = Some(GossipCalls { has_accepted: false, own: OwnCalls::Uncounted });
         let rows = [
-            ("eventstore", "count", r#"activity="push-from-peer",status="successful""#, "12 1767225600000", true),
-            ("kurrentdb", "count", r#"otel_scope_name="KurrentDB.Core",activity="push-from-peer""#, "1", true),
-            ("kurrentdb", "count", r#"activity="push-from-peer",status="successful""#, "0 1767225600000", false),
-            ("kurrentdb", "count", r#"activity="request-from-http-client",status="successful""#, "40", false),
-            ("kurrentdb", "sum", r#"activity="push-from-peer",status="successful""#, "0.2", false),
+            (r#"gossip_processing_duration_seconds_count{activity="push-from-peer",status="successful"} 0"#, no_calls),
+            (r#"gossip_processing_duration_seconds_sum{activity="push-from-peer",status="successful"} 0.2"#, no_calls),
+            (r#"gossip_latency_seconds_count{activity="pull-from-peer",status="successful"} 40"#, no_calls),
+            (r#"checkpoints{name="writer",read="non-flushed"} 40"#, None),
         ];
-        for (prefix, suffix, labels, sample, is_accepted) in rows {
-            let body = format!("# EOF\n{prefix}_gossip_processing_duration_seconds_{suffix}{{{labels}}} {sample}\n");
-            assert_eq!(has_accepted_a_peer(body.as_bytes()), is_accepted, "{body}");
+        for (sample, expected) in rows {
+            let body = format!("# TYPE kurrentdb_gossip_latency_seconds histogram\nkurrentdb_{sample}\n# EOF\n");
+            assert_eq!(gossip_calls(body.as_bytes()), expected, "{body}");
         }
     }
 }

@@ -16,6 +16,7 @@ use super::node::{Node, Version};
 use super::{atom, scavenge};
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState};
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::license::License;
 
 const GET: &str = "GET, OPTIONS";
 const POST: &str = "POST, OPTIONS";
@@ -445,24 +446,43 @@ async fn statistics(State(node): State<Node>) -> Response {
     json(&node.version, GET, Some("max-age=1, public"), &Statistics { process, sys })
 }
 
-/// Returns a summary of the node's license, or 404 if it has no valid license.
+/// Returns a summary of the node's license, or 404 if it has none.
 async fn license(State(node): State<Node>) -> Response {
-    if !node.world.with(|w| w.reports_license(node.n)) {
-        return not_found(&node.version);
-    }
-    let summary = serde_json::json!({ "licenseId": "simulated", "isExpired": "false", "isValid": "true" });
+    let is_valid = match node.world.with(|w| w.license(node.n)) {
+        License::Absent => return not_found(&node.version),
+        License::Temporary => "false",
+        License::Validated => "true",
+    };
+    let summary = serde_json::json!({ "licenseId": "simulated", "isExpired": "false", "isValid": is_valid });
     json(&node.version, GET, None, &summary)
 }
 
-/// Returns the only series that is simulated: the gossip calls that the node has accepted from its peers.
+/// Returns the only series that are simulated: the counts of gossip calls between the node and its peers.
 async fn metrics(State(node): State<Node>) -> Response {
-    let prefix = if node.version.at_least(25, 0) { "kurrentdb" } else { "eventstore" };
-    let labels = r#"{activity="push-from-peer",status="successful"}"#;
-    let body = match node.world.with(|w| w.accepted_peer_calls(node.n)) {
-        None => return not_found(&node.version),
-        Some(0) => String::new(),
-        Some(calls) => format!("{prefix}_gossip_processing_duration_seconds_count{labels} {calls}\n"),
+    let counts = match node.world.with(|w| w.gossip_counts(node.n)) {
+        Ok(counts) => counts,
+        Err(404) => return not_found(&node.version),
+        Err(_) => return StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     };
+
+    let (prefix, scope) = if node.version.at_least(25, 0) {
+        ("kurrentdb", r#"otel_scope_name="KurrentDB.Core",otel_scope_version="1.0.0","#)
+    } else {
+        ("eventstore", "")
+    };
+    let series = [
+        ("latency", "push-to-peer", "successful", counts.succeeded),
+        ("latency", "push-to-peer", "failed", counts.failed),
+        ("processing_duration", "push-from-peer", "successful", counts.accepted),
+    ];
+
+    let mut body = String::new();
+    for (name, activity, status, count) in series {
+        if count > 0 {
+            let labels = format!(r#"{scope}activity="{activity}",status="{status}""#);
+            body += &format!("{prefix}_gossip_{name}_seconds_count{{{labels}}} {count}\n");
+        }
+    }
     build_response(&node.version, StatusCode::OK, None, Some("text/plain; charset=utf-8; version=0.0.4"), body)
 }
 

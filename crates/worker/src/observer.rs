@@ -23,7 +23,7 @@ use crate::event::WorkloadKind;
 use crate::lifecycle::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 use crate::peer_calls::watch_peer_calls;
 use crate::ports::{CallClass, Clock, ClusterAdmin, Fleet, NodeError};
-use crate::update::{AcceptedCalls, PeerCallsPoll, WorkloadError, WorkloadList, WorkloadRead};
+use crate::update::{MetricsRead, PeerCallsPoll, WorkloadError, WorkloadList, WorkloadRead};
 
 /// Polling intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +75,7 @@ pub(super) enum PollResult {
     /// The disk that holds the database of a node's process.
     Disk(NodeName, ProcessId, Disk),
     /// What a node's metrics show about its peers' calls, and when they were requested.
-    PeerCalls(NodeName, Moment, AcceptedCalls),
+    PeerCalls(NodeName, Moment, MetricsRead),
 }
 
 impl PollResult {

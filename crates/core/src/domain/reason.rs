@@ -94,10 +94,16 @@ reasons! {
     /// Park code: the current node does not catch up.
     CATCH_UP_STALLED = "catchUpStalled",
     CATCH_UP_TAKES_LONG = "catchUpTakesLong",
+    /// Update failure: the update was cancelled while an unreachable voter kept it from confirming a catch-up.
+    CATCH_UP_UNCONFIRMED = "catchUpUnconfirmed",
     /// Check and park code: the worker's clock is wrong.
     CLOCK_DIFFERS = "clockDiffers",
+    /// Check and park code: the update belongs to another cluster with the same name.
+    CLUSTER_DIFFERS = "clusterDiffers",
     /// Park code: a voter runs with another `ClusterSize` than the plan has.
     CLUSTER_SIZE_DIFFERS = "clusterSizeDiffers",
+    /// Park code: the worker cannot tell whether the update belongs to its cluster.
+    CLUSTER_UNCONFIRMED = "clusterUnconfirmed",
     COMMAND_UNKNOWN = "commandUnknown",
     CONSUMERS_MISSING = "consumersMissing",
     /// Park code: the worker's AWS credentials may expire before the next node is back.
@@ -206,7 +212,7 @@ reasons! {
     /// Wait and park code: this worker cannot continue, because it runs on the next node's instance.
     OWN_MACHINE = "ownMachine",
     PAUSED = "paused",
-    /// Park and warning code: a restarted node denies its peers' calls.
+    /// Park and warning code: a restarted node denies its peers' calls, or they deny its own.
     PEER_CALLS_DENIED = "peerCallsDenied",
     PEER_CALL_AWAITED = "peerCallAwaited",
     PRIORITY_AWAITED = "priorityAwaited",
@@ -315,7 +321,6 @@ reasons! {
     CANCEL_RESERVATION_DENIED = "cancelReservationDenied",
     CAPACITY_RESERVATION = "capacityReservation",
     CLUSTER_BUSY = "clusterBusy",
-    CLUSTER_DIFFERS = "clusterDiffers",
     CLUSTER_MANAGER = "clusterManager",
     CLUSTER_NOT_OBSERVABLE = "clusterNotObservable",
     COMMAND_NOT_CHECKED = "commandNotChecked",
@@ -415,6 +420,11 @@ reasons! {
     VOTERS_DIFFER = "votersDiffer",
     VOTERS_UNKNOWN = "votersUnknown",
     WHY_MISSING = "whyMissing",
+}
+
+/// Whether the worker has given up a node because the update belongs to another cluster, or may.
+pub fn is_of_another_cluster(code: &str) -> bool {
+    [CLUSTER_DIFFERS, CLUSTER_UNCONFIRMED].contains(&code)
 }
 
 /// Whether a node has failed because its own instance is terminated, or unknown to EC2.

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{AdoptedGroup, DeclaredRestart, Event, HookNames, ProbeInterval};
 use crate::domain::data_loss::{DataDoubt, DataLoss};
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::stored::stored;
 use crate::domain::survey_details::ManagedNode;
 use crate::event::Refusal;
@@ -64,7 +64,7 @@ stored! {
         Credentials,
         /// Another voter's `ClusterSize` differs from the plan's. Cannot be overridden.
         ClusterSize,
-        /// A restarted node denies its peers' calls.
+        /// A restarted node denies its peers' calls, or they deny its own.
         PeerCalls,
     }
 
@@ -88,6 +88,9 @@ stored! {
         /// The nodes whose server license is checked after their update.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         licensed: Vec<NodeName>,
+        /// The nodes for which a temporary license does not count if they get another size.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        validated_machines: Vec<ValidatedMachine>,
         /// The data losses of earlier updates that no operator has reviewed.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         data_losses: Vec<DataLoss>,
@@ -104,11 +107,19 @@ stored! {
         seconds: f64,
     }
 
+    /// A node whose license the vendor has validated for its present vCPUs and memory.
+    struct ValidatedMachine {
+        /// The node.
+        node: NodeName,
+        /// Its present instance type, and the requested ones of the same size.
+        types: Vec<InstanceType>,
+    }
+
     /// What a node reports about its server license.
     enum LicenseStatus {
         /// The node has a valid license.
         Valid,
-        /// The node reports no license.
+        /// The node reports no license, or only a temporary one after a change of its size.
         Invalid,
         /// The license could not be read.
         Unknown,
@@ -118,7 +129,7 @@ stored! {
     struct CheckedLicense {
         /// The node's server license after its update. Present only if the plan lists the node as licensed.
         license: LicenseStatus,
-        /// Why the license could not be read.
+        /// Why the license could not be read, or why it does not count.
         license_error?: String,
     }
 
@@ -167,7 +178,7 @@ impl CheckedLicense {
         let error = self.license_error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
         match self.license {
             LicenseStatus::Valid => None,
-            LicenseStatus::Invalid => Some("the server has no valid license".to_owned()),
+            LicenseStatus::Invalid => Some(format!("the server has no valid license{error}")),
             LicenseStatus::Unknown => Some(format!("the server's license could not be read{error}")),
         }
     }

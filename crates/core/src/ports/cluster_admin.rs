@@ -7,7 +7,9 @@ use async_trait::async_trait;
 
 use crate::domain::cluster::{ReplicaSubscription, View};
 use crate::domain::disk::Disk;
+use crate::domain::gossip_calls::GossipCalls;
 use crate::domain::ids::Address;
+use crate::domain::license::License;
 use crate::domain::membership::Gossip;
 use crate::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use crate::domain::usage::Usage;
@@ -130,14 +132,15 @@ pub trait ClusterAdmin: Send + Sync {
     async fn usage(&self, _node: &Address) -> Result<Option<Usage>, NodeError> {
         Ok(None)
     }
-    /// Whether the node has a valid license (`GET /license`). False while a starting node is still validating its
-    /// license. The default implementation returns `false`. Needs credentials on a secure cluster.
-    async fn has_license(&self, _node: &Address) -> Result<bool, NodeError> {
-        Ok(false)
+    /// The node's license (`GET /license`). The default implementation returns `Absent`. Needs credentials on a secure
+    /// cluster.
+    async fn license(&self, _node: &Address) -> Result<License, NodeError> {
+        Ok(License::Absent)
     }
-    /// Whether the node's process has accepted a gossip call from a peer (`GET /metrics`), or `None` if it does not
-    /// show its metrics to this user. The default implementation returns `None`. Needs credentials on a secure cluster.
-    async fn has_accepted_a_peer(&self, _node: &Address) -> Result<Option<bool>, NodeError> {
+    /// The gossip calls that the node's process has counted (`GET /metrics`). `None` if it does not show its metrics to
+    /// this user, or they have no series about gossip. The default implementation returns `None`. Needs credentials on
+    /// a secure cluster.
+    async fn gossip_calls(&self, _node: &Address) -> Result<Option<GossipCalls>, NodeError> {
         Ok(None)
     }
     /// Whether the node requires TLS, if that differs from the client's setting. The default implementation returns

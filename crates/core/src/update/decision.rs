@@ -25,7 +25,7 @@ pub struct Directive {
     /// The node that this worker cannot handle, so that it should offer the update to other workers.
     pub needs_another_worker: Option<NodeName>,
     /// Whether this worker can handle no node, so that it should offer the update too.
-    pub is_in_wrong_account: bool,
+    pub can_handle_no_node: bool,
 }
 
 /// The next step of an update.
@@ -157,7 +157,7 @@ pub struct CommandJob {
 pub enum Query {
     Freeze,
     Reservations,
-    /// Whether the node has a valid license.
+    /// The node's license.
     License {
         node: NodeName,
         address: Address,
@@ -190,7 +190,7 @@ pub struct Polls {
     pub groups: Option<GroupPoll>,
     /// Whether to read the leader's projections and subscriptions more often.
     pub fresh_workloads: bool,
-    /// Read from the nodes' metrics whether they have accepted a peer's call.
+    /// Read from the nodes' metrics whether the calls between them and their peers succeed.
     pub peer_calls: Option<PeerCallsPoll>,
 }
 

@@ -31,7 +31,7 @@ pub use features::canary::{Canary, CanaryWatch};
 pub use features::capacity::ReservationWatch;
 pub use features::hooks::HealthWatch;
 pub use features::outages::{Outage, OutageWatch};
-pub use features::peer_calls::{AcceptedCalls, PeerCallsWatch};
+pub use features::peer_calls::{MetricsRead, PeerCallsWatch};
 pub use features::probe::{ProbeStatus, ProbeWatch};
 pub use features::scavenge::ScavengePoll;
 pub use features::workloads::{WorkloadError, WorkloadList, WorkloadRead, WorkloadWatch};
@@ -108,6 +108,9 @@ impl Update {
         self.capacity.evolve(folded);
         self.groups.evolve(folded, retried);
         self.data_losses.evolve(folded, &self.state, retried);
+        if self.started_command().is_some() {
+            self.data_losses.evolve_after_command(folded);
+        }
         self.probe.evolve(folded);
         self.canary.evolve(folded, &self.state, retried);
         if !self.spec.operation.leaves_the_node_serving() {

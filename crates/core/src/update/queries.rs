@@ -284,9 +284,7 @@ impl Update {
     fn warning_of_event(&self, folded: Folded<'_>) -> Option<Warning> {
         let (code, node, message) = match folded.event {
             Some(Event::RestartNotSeen(e)) => (Code::RESTART_NOT_SEEN, &e.node, self.describe_missing_restart(e)),
-            Some(Event::PeerCallsDenied(e)) => {
-                (Code::PEER_CALLS_DENIED, &e.node, self.describe_denial(&e.node, &e.peer))
-            }
+            Some(Event::PeerCallsDenied(e)) => (Code::PEER_CALLS_DENIED, &e.node, self.describe_denial(e)),
             Some(Event::GroupLeftSuspended(e)) => {
                 (Code::GROUP_NOT_RESUMED, &e.node, self.describe_group_left_suspended(e))
             }

@@ -7,10 +7,12 @@ use async_trait::async_trait;
 
 use super::{NODE_TIMEOUT, SimPorts, Unreachable};
 use crate::model::NodeIx;
-use crate::world::World;
+use crate::world::{GossipCounts, World};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
+use esdb_rollout_core::domain::gossip_calls::{GossipCalls, OwnCalls};
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::license::License;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
@@ -167,16 +169,24 @@ impl ClusterAdmin for SimPorts {
         Ok(self.world.with(|w| if w.always_reports_root_disk(n) { None } else { w.disk(n) }))
     }
 
-    async fn has_license(&self, node: &Address) -> Result<bool, NodeError> {
+    async fn license(&self, node: &Address) -> Result<License, NodeError> {
         let n = self.index(node, "GET /license")?;
         self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
-        Ok(self.world.with(|w| w.reports_license(n)))
+        Ok(self.world.with(|w| w.license(n)))
     }
 
-    async fn has_accepted_a_peer(&self, node: &Address) -> Result<Option<bool>, NodeError> {
+    async fn gossip_calls(&self, node: &Address) -> Result<Option<GossipCalls>, NodeError> {
         let n = self.index(node, "GET /metrics")?;
         self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
-        Ok(self.world.with(|w| w.accepted_peer_calls(n)).map(|calls| calls > 0))
+        match self.world.with(|w| w.gossip_counts(n)) {
+            Ok(counts) if counts == GossipCounts::default() => Ok(None),
+            Ok(counts) => Ok(Some(GossipCalls {
+                has_accepted: counts.accepted > 0,
+                own: OwnCalls::of(counts.succeeded > 0, counts.failed > 0),
+            })),
+            Err(404) => Ok(None),
+            Err(status) => Err(NodeError::Status { node: node.clone(), what: "GET /metrics".to_owned(), status }),
+        }
     }
 
     async fn usage(&self, node: &Address) -> Result<Option<Usage>, NodeError> {

@@ -28,7 +28,8 @@ impl World {
     /// Returns the voters that can currently take part in an election.
     fn electors(&self) -> Vec<NodeIx> {
         (0..self.config.voters)
-            .filter(|&n| self.reachability(n) == Reachability::Answers && !self.denies_peers(n))
+            .filter(|&n| self.reachability(n) == Reachability::Answers)
+            .filter(|&n| !self.denies_peers(n) && !self.is_denied_by_peers(n))
             .filter(|&n| {
                 matches!(
                     self.own_state(n),
@@ -65,7 +66,7 @@ impl World {
     /// Whether a node that called for an election still needs one.
     fn needs_election(&self, n: NodeIx) -> bool {
         let Some(p) = self.nodes[n].up() else { return false };
-        if self.nodes[n].frozen {
+        if self.nodes[n].frozen || p.denied.is_some() {
             return false;
         }
 
@@ -231,7 +232,7 @@ impl World {
 
         let winner_delay = self.random.election.millis(3, 15);
         for n in 0..self.config.voters {
-            if self.reachability(n) != Reachability::Answers {
+            if self.reachability(n) != Reachability::Answers || self.stays_unknown(n) {
                 continue;
             }
             let extra_delay = if n == winner { Duration::ZERO } else { self.random.election.millis(2, 35) };

@@ -83,7 +83,7 @@ impl World {
         match self.node_behind(peer).map(|node| (node, self.reachability(node))) {
             // A placeholder can be an alias of the sender.
             Some((node, Reachability::Answers)) if node == n => {}
-            Some((node, Reachability::Answers)) if !self.denies_peers(node) => self.exchange(n, node),
+            Some((node, Reachability::Answers)) if self.may_call(n, node) => self.exchange(n, node),
             Some((_, Reachability::Answers | Reachability::Refused)) => {
                 let delay = self.random.gossip.millis(2, 20);
                 self.schedule(delay, failed);
@@ -94,8 +94,12 @@ impl World {
 
     fn exchange(&mut self, from: NodeIx, to: NodeIx) {
         if let Some(receiver) = &mut self.nodes[to].process {
-            receiver.accepted_peer_calls += 1;
+            receiver.gossip_counts.accepted += 1;
         }
+        if let Some(sender) = &mut self.nodes[from].process {
+            sender.gossip_counts.succeeded += 1;
+        }
+
         self.merge(to, from);
         self.refresh(to);
         self.merge(from, to);
@@ -141,6 +145,8 @@ impl World {
     /// connection determines its liveness.
     pub(super) fn gossip_failed(&mut self, n: NodeIx, peer: NodeIx, asked: Duration) {
         let Some(p) = &mut self.nodes[n].process else { return };
+        p.gossip_counts.failed += 1;
+
         let is_leader = p.leader.is_some_and(|leader| leader.node == peer);
         let was_seen_since = p.view.get(&peer).is_some_and(|entry| entry.at > asked && entry.alive);
         if !is_leader && !was_seen_since {
@@ -150,7 +156,7 @@ impl World {
 
     /// Completes [`Self::check_peer`]: merges the member's view if it responds, and otherwise marks it dead.
     pub(super) fn peer_lost(&mut self, n: NodeIx, peer: NodeIx, process: ProcessId) {
-        if self.reachability(peer) == Reachability::Answers && !self.denies_peers(peer) {
+        if self.reachability(peer) == Reachability::Answers && self.may_call(n, peer) {
             self.merge(n, peer);
             self.gossip_updated(n);
         } else if self.entry_in_view(n, peer).is_some_and(|entry| entry.process == process) {
@@ -201,15 +207,20 @@ impl World {
         }
     }
 
+    fn follow_sole_leader(&mut self, n: NodeIx) {
+        if !self.stays_unknown(n)
+            && let Some(leader) = self.sole_leader(n)
+        {
+            self.follow(n, leader);
+        }
+    }
+
     /// Reacts to a possible change in a process's view.
     pub(super) fn gossip_updated(&mut self, n: NodeIx) {
         let Some(p) = &self.nodes[n].process else { return };
         match p.state {
-            NodeState::DiscoverLeader | NodeState::ReadOnlyLeaderless => {
-                if let Some(leader) = self.sole_leader(n) {
-                    self.follow(n, leader);
-                }
-            }
+            NodeState::DiscoverLeader | NodeState::ReadOnlyLeaderless => self.follow_sole_leader(n),
+            NodeState::Unknown if p.denied.is_some() => self.follow_sole_leader(n),
             NodeState::PreReplica | NodeState::CatchingUp | NodeState::Clone | NodeState::Follower => {
                 if !p.sees_its_leader_leading() {
                     self.call_election(n, Duration::ZERO);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::node::{Entry, IdCache, Indexing, Phase, Process};
+use super::peer_calls::GossipCounts;
 use super::state::World;
 use super::types::Event;
 use crate::model::{Fault, NodeIx};
@@ -29,7 +30,8 @@ impl World {
             view,
             gossip_rounds: 0,
             denies_peers: self.nodes[n].will_deny_peers,
-            accepted_peer_calls: 0,
+            denied: self.nodes[n].will_be_denied,
+            gossip_counts: GossipCounts::default(),
             leader: None,
             connection: None,
             attempt: 0,

@@ -43,7 +43,9 @@ pub use auto_scaling::GroupSettings;
 pub use facts::{Facts, InstanceFacts};
 pub use filter::CompiledFilter;
 pub use handle::SimWorld;
+pub use license::LicenseServer;
 pub use log::{AllPage, DELETED};
+pub use peer_calls::{DeniedNode, GossipCounts, Metrics};
 pub use random::Random;
 pub use shape::{Shape, Spelling};
 pub use state::{Readable, World};
@@ -120,6 +122,7 @@ impl World {
             impaired: BTreeSet::new(),
             other_region: BTreeSet::new(),
             leader_load: None,
+            license_server: LicenseServer::Reachable,
             workloads: Default::default(),
             fault_started: vec![None; config.faults.len()],
             facts: Facts::new(&config),
@@ -153,6 +156,7 @@ impl World {
                 volume_hangs: false,
                 replication_is_closed: false,
                 will_deny_peers: false,
+                will_be_denied: None,
                 unwritten: Vec::new(),
                 index_rebuild: None,
                 deferred: Vec::new(),

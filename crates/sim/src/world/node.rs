@@ -6,6 +6,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::log::Log;
+use super::peer_calls::{DeniedNode, GossipCounts};
 use super::types::{Event, LeaderId, Machine, Volume};
 use crate::model::NodeIx;
 use esdb_rollout_core::domain::cluster::NodeState;
@@ -35,6 +36,8 @@ pub(super) struct Node {
     pub replication_is_closed: bool,
     /// Whether the next process will deny its peers' calls.
     pub will_deny_peers: bool,
+    /// Set if the peers will deny the calls of the next process.
+    pub will_be_denied: Option<DeniedNode>,
     /// The server version that the next process will run.
     pub installed: String,
     /// The most vCPUs that the license key allows, or `None` if the node has no key.
@@ -79,8 +82,9 @@ pub(super) struct Process {
     pub view: BTreeMap<NodeIx, Entry>,
     pub gossip_rounds: u32,
     pub denies_peers: bool,
-    /// The number of gossip calls from peers that this process has accepted.
-    pub accepted_peer_calls: u64,
+    /// Set if the peers deny this process's calls.
+    pub denied: Option<DeniedNode>,
+    pub gossip_counts: GossipCounts,
     /// The leader known to this process.
     pub leader: Option<LeaderId>,
     /// The connection of this process's subscription to the leader's log.

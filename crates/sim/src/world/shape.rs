@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use super::node::Entry;
+use super::peer_calls::Metrics;
 use super::state::World;
 use crate::model::{NodeIx, WorldConfig};
 use esdb_rollout_core::domain::cluster::NodeState;
@@ -47,8 +48,7 @@ pub struct Shape {
     pub removed_replica: bool,
     /// `GossipIntervalMs`, if it is not the default.
     pub gossip_interval: Option<Duration>,
-    /// Whether `/metrics` is disabled.
-    pub has_no_metrics: bool,
+    pub metrics: Metrics,
     /// `NodePriority` of the first nodes. The others have 0.
     pub priorities: Vec<i32>,
     /// Whether `/info/options` responds with 404, as behind some proxies.

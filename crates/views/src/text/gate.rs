@@ -78,8 +78,7 @@ impl Override {
             ),
             GateName::PeerCalls => (
                 "the wait for an accepted call",
-                "the update continues, although a cluster in which two voters deny their peers cannot elect a leader"
-                    .to_owned(),
+                "the update continues, although a cluster with two such voters cannot elect a leader".to_owned(),
             ),
             _ => return None,
         };

@@ -134,6 +134,8 @@ pub enum Bug {
     CreatesNoScavengePoint,
     /// Treats every node as licensed.
     OverlooksALostLicense,
+    /// Treats a temporary license as a validated one.
+    TrustsATemporaryLicense,
     /// Does not recognise Terraform by its client token.
     OverlooksTheClientToken,
     /// Takes the type of a finished node from the stream.
@@ -194,7 +196,9 @@ pub enum Bug {
     SkipsTheFirstWrite,
     /// Takes a node that has caught up for one that accepts its peers' calls.
     OverlooksDeniedPeers,
-    /// The worker of a restored copy does not find out whose update it takes over.
+    /// Takes a node that accepts its peers' calls for one whose own calls succeed.
+    OverlooksADeniedNode,
+    /// The worker of a restored copy takes the original's instances for its own.
     TakesOverTheOriginal,
     /// Continues after a command whose restart has not come.
     IgnoresAMissingRestart,
@@ -271,6 +275,7 @@ impl Bug {
         (Bug::LosesTheScavenge, "cleanup"),
         (Bug::CreatesNoScavengePoint, "erased"),
         (Bug::OverlooksALostLicense, "license"),
+        (Bug::TrustsATemporaryLicense, "license"),
         (Bug::OverlooksTheClientToken, "drift"),
         (Bug::TrustsTheRecordedType, "result"),
         (Bug::ResolvesEveryIncident, "incident"),
@@ -298,6 +303,7 @@ impl Bug {
         (Bug::ShortensTheCanary, "canary"),
         (Bug::SkipsTheFirstWrite, "first write"),
         (Bug::OverlooksDeniedPeers, "peers"),
+        (Bug::OverlooksADeniedNode, "peers"),
         (Bug::TakesOverTheOriginal, "copy"),
         (Bug::IgnoresAMissingRestart, "pending"),
         (Bug::OverlooksTheRestriction, "access"),

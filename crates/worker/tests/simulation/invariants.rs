@@ -55,10 +55,9 @@ use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
 pub use canary::{canary_of, is_recovery};
-pub use entry::{Entry, is_rolling_back, operation, operation_of};
+pub use entry::{Entry, has_retry_of, is_rolling_back, operation, operation_of};
 use entry::{
-    RESULTS, answered_by, has_event, has_retry_of, holder_of, is_follow_up, may_give_up, plan_of, planned_member,
-    since_selection,
+    RESULTS, answered_by, has_event, holder_of, is_follow_up, may_give_up, plan_of, planned_member, since_selection,
 };
 pub use exits::Exited;
 pub use gates::FREEZES;
@@ -137,6 +136,8 @@ pub struct Checker {
     pub sold_out: BTreeSet<&'static str>,
     /// The nodes that deny their peers after a restart, or did so before the repair.
     pub denying: BTreeSet<usize>,
+    /// The nodes that their peers deny after a restart, or did before the repair.
+    pub denied: BTreeSet<usize>,
     /// The lasting faults that have begun.
     pub lasting: Vec<crate::lasting::LastingFault>,
     /// How long a paused update has kept a drain or a reservation without need.
@@ -255,6 +256,7 @@ impl Checker {
             workloads: Default::default(),
             liveness: Default::default(),
             denying: BTreeSet::new(),
+            denied: BTreeSet::new(),
             lasting: Vec::new(),
             sold_out: BTreeSet::new(),
             paused_idly_for: Duration::ZERO,

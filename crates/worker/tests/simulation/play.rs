@@ -29,7 +29,7 @@ use crate::canary::ProbeClient;
 use crate::incidents::IncidentCheck;
 use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::lasting;
-use crate::maintenance::{Declared, Hooks};
+use crate::maintenance::Declared;
 use crate::on_call::{Append, ON_CALL, OnCall, advised_launch, resign_as_advised};
 use crate::operator::{self, Responder, answering};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
@@ -359,7 +359,9 @@ impl Play {
         let is_fault_free = is_calm && self.scenario.planned.is_none();
         self.shared.observe(|c, w| c.check_final_state(w, self.update, is_fault_free));
         let has_standing_worker = self.alive().any(|running| running.apply.is_none() && !running.task.is_finished());
-        if has_standing_worker && self.shared.store.with(|w| w.leader()).is_some() {
+        let leader = self.shared.store.with(|w| w.leader());
+        let hangs = |n| self.shared.checker(|c| c.store_volume_hangs(n));
+        if has_standing_worker && leader.is_some_and(|n| !hangs(n)) {
             self.shared.observe(|c, w| c.check_offer(w.now()));
         }
         self.finish()
@@ -843,8 +845,20 @@ impl Play {
                 c.denying.insert(n);
                 w.deny_peers_after_restart(n);
             }),
+            Act::DeniedByPeers(n, outcome) => self.shared.observe(|c, w| {
+                c.denied.insert(n);
+                w.deny_node_after_restart(n, outcome);
+            }),
             Act::AcceptsPeers(n) => self.shared.cluster.with(|w| w.accept_peers(n)),
-            Act::RestoreCopy => drop(tokio::spawn(restored_copy::run(self.shared.clone(), self.scenario.seed))),
+            Act::RestoreCopy | Act::RestoreUnlistedCopy => {
+                let is_listed = matches!(act, Act::RestoreCopy);
+                tokio::spawn(restored_copy::run(
+                    self.shared.clone(),
+                    self.scenario.seed,
+                    UpdateId(self.update),
+                    is_listed,
+                ));
+            }
             Act::Ec2ForgetsTerminated => self.shared.checker(|c| c.forgets_terminated = true),
             Act::IntruderRequests => {
                 let mut request = self.scenario.request.clone();
@@ -1213,7 +1227,7 @@ impl WorkerSetup {
                 is_restricted: self.scenario.is_restricted,
                 inner: self.cluster.event_log(),
             }),
-            hooks: if self.lacks_hooks() { Hooks::default() } else { self.scenario.hooks },
+            hooks: self.scenario.hooks.of_worker(self.slot),
             runs_on: self.node.map(|n| self.shared.cluster.with(|w| w.instance_of(n).clone())),
             described: Arc::default(),
             reserved: Arc::default(),
@@ -1253,6 +1267,7 @@ fn create_cluster(scenario: &Scenario) -> SimWorld {
 
     if let Some(limit) = scenario.licensed_vcpus {
         cluster.with(|w| w.install_license(limit));
+        cluster.with(|w| w.set_license_server(scenario.license_server));
     }
     if let Some(load) = scenario.leader_load {
         cluster.with(|w| w.set_leader_load(load));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_sim::model::{Fault, WorldConfig};
-use esdb_rollout_sim::world::{Random, Shape};
+use esdb_rollout_sim::world::{DeniedNode, LicenseServer, Random, Shape};
 
 use crate::apply::{self, Launch};
 use crate::canary;
@@ -43,9 +43,13 @@ pub enum Act {
     CloseReplicationPorts,
     /// After its next restart, the node denies its peers' calls, until the repair.
     DeniesPeers(usize),
+    /// After its next restart, the peers deny the node's calls, until the repair.
+    DeniedByPeers(usize, DeniedNode),
     AcceptsPeers(usize),
     /// A copy of the cluster is restored, and its worker starts.
     RestoreCopy,
+    /// The same, on instances that EC2 does not list for its worker.
+    RestoreUnlistedCopy,
     /// From now on, EC2 does not describe a terminated instance.
     Ec2ForgetsTerminated,
     /// A user that is no operator requests an update that supersedes the active one.
@@ -351,6 +355,7 @@ pub struct Scenario {
     pub scavenges: ScavengeHistory,
     /// The most vCPUs that the nodes' license allows, or `None` if they have no license.
     pub licensed_vcpus: Option<u32>,
+    pub license_server: LicenseServer,
     /// The vCPUs that the leader needs, if a type may be too small.
     pub leader_load: Option<f64>,
     /// How long no write probe can connect.
@@ -437,6 +442,7 @@ impl Scenario {
             is_restricted: false,
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
+            license_server: LicenseServer::Reachable,
             leader_load: None,
             probe_blocked_for: Duration::ZERO,
             launched_by_terraform: false,
@@ -528,6 +534,8 @@ impl Scenario {
         crate::restored_copy::draw(&mut s);
         crate::restriction::draw(&mut s);
         lasting::draw_forgetting(&mut s);
+        lasting::draw_replacing_command(&mut s);
+        draw_license_server(&mut s);
         s
     }
 
@@ -660,6 +668,22 @@ fn draw_server(s: &mut Scenario) {
         s.world.version = "26.0.3".into();
         s.licensed_vcpus = r.pick(&[None, None, Some(64), Some(2)]).flatten();
         s.steered |= s.licensed_vcpus == Some(2);
+    }
+}
+
+/// Cuts the licensed nodes of some later seeds off from the vendor. `ESDB_ROLLOUT_NO_VENDOR` does that in all seeds.
+fn draw_license_server(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "license server");
+    let is_forced = std::env::var_os("ESDB_ROLLOUT_NO_VENDOR").is_some();
+    if is_forced {
+        s.world.version = "26.0.3".into();
+        s.licensed_vcpus.get_or_insert(64);
+    }
+
+    let is_drawn = r.percent(25) && s.is_a_later_seed() && s.licensed_vcpus.is_some();
+    if is_drawn || is_forced {
+        s.license_server = if r.percent(75) { LicenseServer::Lost } else { LicenseServer::NeverReached };
+        s.steered = true;
     }
 }
 

@@ -7,6 +7,8 @@
 use std::time::Duration;
 
 use super::context::is_state_confirmed;
+use super::parking::is_delayed_for;
+use super::parking::is_parked_for;
 use super::unresponsive::BOOTING;
 use super::{NodeContext, Proposal, record};
 use crate::domain::agreement::{in_words, majority_epoch};
@@ -14,7 +16,7 @@ use crate::domain::catch_up::{DataJudgement, DataKept, NotCaughtUp, doubt_unobse
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ec2::attributed;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
 use crate::domain::watch::{FirstSeen, NodeTrack, Refresh};
 use crate::event::*;
@@ -30,6 +32,10 @@ use crate::lifecycle::state::round_ms;
 ///   seconds, but at first rejects the request, because it cannot authenticate any user yet.
 /// - How much the leader sent to the node. That is the only sign if the node was refilled before its first poll.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Why a voter may stay `Unknown`: it cannot start the election in which it would learn of the leader.
+const DENIED_BY_PEERS: &str = "all its calls to its peers have failed, as when they deny its certificate, which from \
+    24.10 needs the usage clientAuth";
 
 /// Why a node appears unable to catch up.
 struct CatchUpProblem {
@@ -118,7 +124,7 @@ impl NodeContext<'_> {
             && self.own_entry().is_some()
             && let Some(next) = self.blocked_by_unreachable_voter("cannot confirm that the node has caught up")
         {
-            return next;
+            return self.await_unreachable_voter(next);
         }
         if let Err(why) = level(track, self.observed.watch.samples(), self.cluster.max_delay, self.now) {
             return match self.catch_up_problem(track, &why, since) {
@@ -158,6 +164,36 @@ impl NodeContext<'_> {
             observed: safety::evidence(&self.cluster),
             checked_license: None,
         })
+    }
+
+    /// Continues to `wait` for a voter that the worker cannot reach, unless that has parked a cancelled update. The node
+    /// responds and needs nothing more from the worker, and the next update checks every voter before it stops one.
+    fn await_unreachable_voter(&self, wait: Proposal) -> Proposal {
+        if self.state.cancelled.is_some() && is_parked_for(self.state, reason::VOTER_NOT_READY) {
+            return self.fail_in_service(Code::CANCELLED, &self.unchanged_remedy());
+        }
+        wait
+    }
+
+    /// The failure of a node that is given up after it has rejoined, if it has.
+    pub(super) fn unconfirmed_catch_up(&self) -> Option<Event> {
+        if self.current.rejoined.is_none() || self.current.caught_up.is_some() {
+            return None;
+        }
+
+        let node = &self.current.node;
+        let failed = NodeFailed {
+            node: self.node(),
+            attempt: 1,
+            code: reason::CATCH_UP_UNCONFIRMED.into(),
+            remedy: format!(
+                "{node} has rejoined, but its catch-up is unconfirmed, because the worker could not reach a voter; \
+                 check it from a machine that reaches every node: `esdb-rollout status`"
+            ),
+            left_in: format!("running as {}, and its catch-up is unconfirmed", self.runs_as()),
+            observed: safety::evidence(&self.cluster),
+        };
+        Some(failed.into())
     }
 
     /// Waits up to [`REPORT_TIMEOUT`] for the reports that can show a data loss.
@@ -217,7 +253,10 @@ impl NodeContext<'_> {
 
         let remedy = "check the node's log, its disk and its connection to the leader; the node is left running";
         if self.stalled(why) {
-            let found = format!("{node} {why}, and has made no progress for {}", lasting(CATCH_UP_STALL));
+            let mut found = format!("{node} {why}, and has made no progress for {}", lasting(CATCH_UP_STALL));
+            if self.is_denied_by_peers {
+                found += &format!("; {DENIED_BY_PEERS}");
+            }
             return Some(CatchUpProblem { code: Code::CATCH_UP_STALLED, found, remedy });
         }
         if self.is_timed_out() && since > CATCH_UP_STALL {
@@ -260,7 +299,14 @@ impl NodeContext<'_> {
             Measurement::SecondsBehind.of(behind.as_secs_f64()),
             Measurement::BytesBehind.of(bytes as f64),
         ];
-        self.wait(Code::CATCHING_UP, format!("{} {why}", self.current.node), numbers)
+        let detail = format!("{} {why}", self.current.node);
+        if !self.is_denied_by_peers {
+            return self.wait(Code::CATCHING_UP, detail, numbers);
+        }
+
+        // The cause is recorded for the status. After that the wait is an ordinary one, because a lasting delay parks.
+        let is_unrecorded = !is_delayed_for(self.state, Code::CATCHING_UP.as_str());
+        Proposal::Wait(self.waiting(Code::CATCHING_UP, format!("{detail}; {DENIED_BY_PEERS}"), numbers, is_unrecorded))
     }
 
     /// Waits for a node that stopped responding after it rejoined.

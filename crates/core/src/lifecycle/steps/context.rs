@@ -108,7 +108,11 @@ pub(super) struct NodeContext<'a> {
     pub restarts: Restarts,
     /// Why the node must not resign again, if its resignations have restarted other voters.
     pub no_failover: Option<&'a str>,
+    /// The command that may have run on the node.
+    pub started_command: Option<&'a str>,
     pub nodes_use_tls: bool,
+    /// Whether the node's metrics show that all its calls to its peers fail.
+    pub is_denied_by_peers: bool,
 }
 
 impl<'a> Deref for NodeContext<'a> {

@@ -143,7 +143,7 @@ fn next_step(
     observed: &Observed<'_>,
     now: Moment,
 ) -> Proposal {
-    let AddedFacts { refusal, restarts, no_failover, nodes_use_tls, .. } = added;
+    let AddedFacts { refusal, restarts, no_failover, started_command, nodes_use_tls, is_denied_by_peers, .. } = added;
     let Some(holder) = &state.holder else {
         return wait(state, Code::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
     };
@@ -156,7 +156,8 @@ fn next_step(
     if let Some(current) = &state.current
         && let Some(update) = update
     {
-        let node = NodeContext { current, update, restarts, no_failover, nodes_use_tls };
+        let node =
+            NodeContext { current, update, restarts, no_failover, started_command, nodes_use_tls, is_denied_by_peers };
         let next = node.propose();
         // Recovering a node comes before acknowledging commands: the event store may refuse the append or be
         // unavailable, and the commands are already in effect.

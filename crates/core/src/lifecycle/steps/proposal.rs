@@ -15,8 +15,12 @@ pub struct AddedFacts<'a> {
     pub no_failover: Option<&'a str>,
     /// The voter that must pass as the leader before the update continues.
     pub due_canary: Option<&'a NodeName>,
+    /// The command that may have run on the current node.
+    pub started_command: Option<&'a str>,
     /// Whether the nodes are reached over HTTPS.
     pub nodes_use_tls: bool,
+    /// Whether the current node's metrics show that all its calls to its peers fail.
+    pub is_denied_by_peers: bool,
 }
 
 /// What has happened to the current node since it was first started again.

@@ -14,6 +14,7 @@ pub(super) mod intent;
 mod leader_priority;
 mod license;
 mod operation;
+mod owner;
 mod preconditions;
 mod reboot;
 mod stages;
@@ -51,7 +52,7 @@ impl Update {
             proposal: &proposal,
             now,
         };
-        let Directive { decision, polls, needs_another_worker, is_in_wrong_account } = self.next_step(&context);
+        let Directive { decision, polls, needs_another_worker, can_handle_no_node } = self.next_step(&context);
 
         let needs_another_worker = match &decision {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
@@ -66,7 +67,7 @@ impl Update {
         let decision = self.with_delay_records(decision, inputs, now);
         let decision = self.with_outage_records(decision, inputs, now);
         let decision = context.with_workloads(decision);
-        Directive { decision, polls, needs_another_worker, is_in_wrong_account }
+        Directive { decision, polls, needs_another_worker, can_handle_no_node }
     }
 
     /// What the node lifecycle would do next, given the facts that only the aggregate knows.
@@ -76,24 +77,33 @@ impl Update {
             Observed { instances: instances.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
 
         let no_failover = self.cannot_fail_over().map(|(found, check)| format!("{found}; {check}"));
+        let is_denied_by_peers =
+            self.state.current.as_ref().is_some_and(|current| {
+                inputs.signals.peer_calls.is_denied_by_peers(&current.node, observed.watch, now)
+            });
         let added = AddedFacts {
             refusal: self.current.refusal.as_ref(),
             restarts: self.current.restarts,
             no_failover: no_failover.as_deref(),
             due_canary: self.due_canary(),
+            started_command: self.started_command(),
             nodes_use_tls: inputs.nodes_use_tls,
+            is_denied_by_peers,
         };
         propose(&self.state, &inputs.signals.setup.spec, added, &observed, now)
     }
 
     fn next_step(&self, context: &DecisionContext<'_>) -> Directive {
-        let without_polls = |decision, is_in_wrong_account| Directive {
+        let without_polls = |decision, can_handle_no_node| Directive {
             decision,
             polls: Polls::default(),
             needs_another_worker: None,
-            is_in_wrong_account,
+            can_handle_no_node,
         };
         if let Some(decision) = context.in_wrong_account() {
+            return without_polls(decision, true);
+        }
+        if let Some(decision) = context.in_another_cluster() {
             return without_polls(decision, true);
         }
         if self.state.plan.is_none() || self.state.end.is_some() || matches!(context.proposal, Proposal::Done(_)) {
@@ -114,11 +124,10 @@ impl Update {
         let needs_another_worker = context.node_left_drained(&gates).cloned();
 
         let decision = context.with_silence_after_command(context.run_stages(&gates));
-        Directive {
-            decision: context.park_if_suspension_lifted(decision),
-            polls,
-            needs_another_worker,
-            is_in_wrong_account: false,
+        let decision = context.park_if_suspension_lifted(decision);
+        match context.blocked_by_unknown_owner(&decision) {
+            Some(decision) => Directive { decision, polls, needs_another_worker, can_handle_no_node: true },
+            None => Directive { decision, polls, needs_another_worker, can_handle_no_node: false },
         }
     }
 }

@@ -3,13 +3,14 @@
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::auto_scaling::{Group, REPLACING_PROCESSES};
 use esdb_rollout_core::domain::environment::Environment;
+use esdb_rollout_core::domain::gossip_calls::{GossipCalls, OwnCalls};
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::event::{Hook, Run};
 use esdb_rollout_core::lifecycle::observed::Survey;
 use esdb_rollout_core::plan::ResolvedSpec;
 use esdb_rollout_core::ports::StoredEvent;
-use esdb_rollout_core::update::{AcceptedCalls, CommandReport, Decision, Inputs, Signals, Update};
+use esdb_rollout_core::update::{CommandReport, Decision, Inputs, MetricsRead, Signals, Update};
 
 use super::decisions::{Fact, done_of};
 use super::*;
@@ -51,7 +52,8 @@ impl Case {
         };
 
         let mut signals = Signals { freeze: Some(Ok(None)), ..Signals::default() };
-        (0..3).for_each(|n| signals.peer_calls.observe_metrics(name(n), NOW, AcceptedCalls::AtLeastOne));
+        let healthy = MetricsRead::Counted(GossipCalls { has_accepted: true, own: OwnCalls::SomeSucceeded });
+        (0..3).for_each(|n| signals.peer_calls.observe_metrics(name(n), NOW, healthy));
 
         let mut case =
             Self { scenario, signals, survey, environment: Environment::default(), is_in_group: false, seen: vec![] };

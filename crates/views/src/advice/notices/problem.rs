@@ -485,10 +485,10 @@ fn title_without_outage(history: &History, heard: &LiveObservations, node: Optio
         AUTO_SCALING_LEAVING => "a voter is leaving its Auto Scaling group".to_owned(),
         GROUP_NOT_RESUMED => "the Auto Scaling group cannot be resumed".to_owned(),
         GROUP_SUSPENSION_LIFTED => "the Auto Scaling group was resumed during the update".to_owned(),
-        reason::PEER_CALLS_DENIED => "a restarted node denies its peers' calls".to_owned(),
+        reason::PEER_CALLS_DENIED => "calls between a restarted node and its peers are denied".to_owned(),
         REPLICA_FAILED => "a read-only replica has failed".to_owned(),
         TLS_FAILED => format!("TLS error with {node}"),
-        HOOKS_MISSING => "a required hook is not configured on the worker".to_owned(),
+        HOOKS_MISSING => "the worker cannot run a required hook".to_owned(),
         HOOK_FAILED => match history.update().parked_gate() {
             Some(gate) => format!("the {} hook is failing", gate_name(gate)),
             None => "a hook is failing".to_owned(),

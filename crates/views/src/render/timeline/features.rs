@@ -5,8 +5,8 @@ use crate::domain::ids::Revision;
 use crate::domain::reason::{INTERRUPTED, OUTCOME_UNKNOWN};
 use crate::domain::scavenge::reclaimed;
 use crate::event::{
-    CapacityReserved, CheckedLicense, ElectionPurpose, Event, Hook, HookEnded, LowPriorityLeader, Operation, Outcome,
-    PlanDetails, StopReason, TaskEnded, TaskResult, TaskStarted, UpdateAccepted, WritesProbed,
+    CallDirection, CapacityReserved, CheckedLicense, ElectionPurpose, Event, Hook, HookEnded, LowPriorityLeader,
+    Operation, Outcome, PlanDetails, StopReason, TaskEnded, TaskResult, TaskStarted, UpdateAccepted, WritesProbed,
 };
 use crate::lifecycle::state::Recorded;
 use crate::recorded::canary::measurement;
@@ -71,8 +71,14 @@ pub(super) fn essence(event: &Event) -> String {
         Event::FailoverFailed(e) => {
             format!("WARNING: restarted, and {} leads again; replication address {}", e.leader, e.replication)
         }
+        Event::PeerCallsDenied(e) if e.direction == Some(CallDirection::Outgoing) => {
+            "WARNING: is denied by its peers; all its calls to them have failed".to_owned()
+        }
         Event::PeerCallsDenied(e) => {
             format!("WARNING: denies its peers' calls; {} keeps listing it as dead", e.peer)
+        }
+        Event::PeerCallsAccepted(e) if e.direction == Some(CallDirection::Outgoing) => {
+            "its peers accept its calls".to_owned()
         }
         Event::PeerCallsAccepted(_) => "accepts its peers' calls".to_owned(),
         Event::GroupObserved(e) if e.suspended.is_empty() => group(&e.group, "nothing is suspended", &[]),

@@ -7,7 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
+use esdb_rollout_core::domain::gossip_calls::{GossipCalls, OwnCalls};
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::license::License;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
@@ -304,24 +306,34 @@ impl ClusterAdmin for FaultyPorts {
         self.deliver(self.admin.usage(n).await).await
     }
 
-    async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
+    async fn license(&self, n: &Address) -> Result<License, NodeError> {
         if self.is_cut_from(n) {
             return time_out(n).await;
         }
 
-        let answer = self.admin.has_license(n).await;
-        let is_licensed = self.deliver(answer).await?;
-        Ok(is_licensed || self.shared.bug == Some(Bug::OverlooksALostLicense))
+        let answer = self.admin.license(n).await;
+        Ok(match (self.deliver(answer).await?, self.shared.bug) {
+            (_, Some(Bug::OverlooksALostLicense)) | (License::Temporary, Some(Bug::TrustsATemporaryLicense)) => {
+                License::Validated
+            }
+            (license, _) => license,
+        })
     }
 
-    async fn has_accepted_a_peer(&self, n: &Address) -> Result<Option<bool>, NodeError> {
+    async fn gossip_calls(&self, n: &Address) -> Result<Option<GossipCalls>, NodeError> {
         if self.is_cut_from(n) {
             return time_out(n).await;
         }
 
-        let answer = self.admin.has_accepted_a_peer(n).await;
-        let has_accepted = self.deliver(answer).await?;
-        Ok(if self.shared.bug == Some(Bug::OverlooksDeniedPeers) { Some(true) } else { has_accepted })
+        let answer = self.admin.gossip_calls(n).await;
+        let Some(mut calls) = self.deliver(answer).await? else { return Ok(None) };
+        if self.shared.bug == Some(Bug::OverlooksDeniedPeers) {
+            calls.has_accepted = true;
+        }
+        if self.shared.bug == Some(Bug::OverlooksADeniedNode) {
+            calls.own = OwnCalls::Uncounted;
+        }
+        Ok(Some(calls))
     }
 
     async fn set_priority(&self, n: &Address, priority: i32) -> Result<(), NodeError> {

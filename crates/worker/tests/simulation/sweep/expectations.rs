@@ -1,6 +1,6 @@
 //! The result that each case must have. A crash must not change how an update ends, or how often an instance is stopped.
 
-use super::setups::{Apply, Canary, Misleading, Operation, Setup};
+use super::setups::{Apply, Canary, Misleading, Operation, PeerDenial, Setup};
 use super::{Case, REPLICA};
 use crate::groups::Incident;
 use crate::lasting::Damage;
@@ -30,6 +30,9 @@ impl Case {
             // A crash or a command may change what the termination meets.
             let has_failed = played.verdict == "UpdateFailed instanceForgotten";
             ensure(has_failed || !self.is_undisturbed(), played, "a failure with instanceForgotten")
+        } else if setup.unconfirmed {
+            let has_failed = played.verdict == "UpdateFailed catchUpUnconfirmed";
+            ensure(has_failed || !self.is_undisturbed(), played, "a failure with catchUpUnconfirmed")
         } else if setup.undone {
             self.check_undo(played)
         } else if setup.mistaken {
@@ -38,6 +41,10 @@ impl Case {
             self.check_group_incident(incident, played)
         } else if setup.doubted {
             self.check_code_and_stops("code=earlierDataUnknown", 3, played)
+        } else if setup.replacing {
+            self.check_code_and_stops("code=earlierDataUnknown", 0, played)
+        } else if setup.unvalidated {
+            self.check_code_and_stops("serverLicense", 3, played)
         } else if setup.closed && setup.canary.is_some() {
             self.check_code_and_stops("code=canaryNotElected", 1, played)
         } else if setup.closed {
@@ -288,6 +295,7 @@ impl Case {
     fn check_parks(&self, played: &Played) -> Checked {
         let gate = match self.setup {
             _ if self.is_steered() => return Ok(()),
+            Setup { denies_peers: Some(PeerDenial::DeniedStaysUnknown), .. } => "code=catchUpStalled",
             Setup { denies_peers: Some(_), .. } => "gate=peerCalls",
             Setup { operation: Operation::NoRestart, .. } => "gate=restart",
             _ => return Ok(()),
@@ -314,10 +322,15 @@ impl Case {
         let least = if played.verdict == "UpdateCompleted" { per_change } else { 0 };
         let by_the_update = if self.command() == Some(Command::Rollback) { 2 * per_change } else { per_change };
 
+        // A cancellation gives a node that does not catch up its previous type.
+        let may_change_back =
+            self.setup.denies_peers == Some(PeerDenial::DeniedStaysUnknown) && self.command() == Some(Command::Cancel);
+
         for (n, stops) in played.stops.iter().enumerate() {
             let by_the_fault = u32::from(n == REPLICA && self.setup.replica == Some(Damage::NeverStarts));
             let by_the_operator = u32::from(self.setup.stopped);
-            let most = by_the_update + by_the_fault + by_the_operator;
+            let by_the_cancellation = u32::from(n == 0 && may_change_back);
+            let most = by_the_update + by_the_fault + by_the_operator + by_the_cancellation;
             ensure((least..=most).contains(stops), played, &format!("{least} to {most} stops of node {n}"))?;
         }
         Ok(())

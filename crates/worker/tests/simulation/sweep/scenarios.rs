@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout_sim::world::{DeniedNode, LicenseServer, Metrics};
 use serde_json::json;
 
 use super::setups::{Apply, Canary, Misleading, Operation, PeerDenial, Setup};
@@ -54,7 +55,8 @@ impl Case {
 
         s.planned = self.crash;
         s.steered = true;
-        s.checks_progress = !self.setup.starting && !self.setup.reverted && !self.setup.stopped;
+        s.checks_progress =
+            !self.setup.replacing && !self.setup.starting && !self.setup.reverted && !self.setup.stopped;
         s
     }
 
@@ -74,6 +76,17 @@ impl Case {
         if matches!(self.setup.incident, Some(Incident::LiftedWithoutStore | Incident::LiftedAfterAdoption)) {
             // A lift needs an operator.
             s.heal_at = Duration::from_secs(150);
+            s.ends_within = ENDS_WITHIN;
+        }
+
+        if self.setup.replacing {
+            // The repair follows the end of the first update.
+            s.ends_within = ENDS_WITHIN;
+        }
+
+        if self.setup.unvalidated {
+            // Only after the repair does an operator resume.
+            s.heal_at = Duration::from_secs(300);
             s.ends_within = ENDS_WITHIN;
         }
 
@@ -158,7 +171,8 @@ impl Setup {
         }
 
         if self.copied {
-            s.cued.push((Cue::Crash, Duration::ZERO, Act::RestoreCopy));
+            let restore = if self.unlisted { Act::RestoreUnlistedCopy } else { Act::RestoreCopy };
+            s.cued.push((Cue::Crash, Duration::ZERO, restore));
             s.cued.push(after_second_node(0, Act::Command(Command::SupersedeForTheCopy)));
         }
 
@@ -166,6 +180,11 @@ impl Setup {
             let outage = restored_copy::stop_of_the_original(s);
             s.cued.extend(outage.map(|(after, act)| (Cue::Crash, after, act)));
             s.operator = Some(PROMPT_OPERATOR);
+        }
+
+        if self.unconfirmed {
+            s.cued.push(after_second_node(1, Act::Breaks(LastingFault::Unreachable(1))));
+            s.cued.push(after_second_node(700, Act::Command(Command::Cancel)));
         }
 
         if self.forgotten {
@@ -201,6 +220,16 @@ impl Setup {
             s.operator = Some(SLOW_OPERATOR);
         }
 
+        if self.replacing {
+            s.script.replaces = Some(0);
+            s.cued.push((Cue::DataDoubt, Duration::ZERO, Act::Command(Command::Supersede)));
+            s.operator = Some(SLOW_OPERATOR);
+        }
+
+        if self.unvalidated {
+            s.license_server = LicenseServer::Lost;
+        }
+
         if self.closed {
             s.acts.push((Duration::ZERO, Act::CloseReplicationPorts));
             // A canary parks, and a third resignation would have been made by then.
@@ -208,13 +237,17 @@ impl Setup {
         }
 
         if let Some(denial) = self.denies_peers {
-            denied_peers::add(s, 0);
             match denial {
-                PeerDenial::Repaired => s.cued.push((Cue::Park, Duration::from_secs(40), Act::AcceptsPeers(0))),
-                PeerDenial::Retried => {
-                    s.shape.has_no_metrics = true;
-                    s.operator = Some(PROMPT_OPERATOR);
-                }
+                PeerDenial::Repaired | PeerDenial::Retried => denied_peers::add(s, 0),
+                PeerDenial::DeniedCatchesUp => denied_peers::add_denied(s, 0, DeniedNode::CatchesUp),
+                PeerDenial::DeniedStaysUnknown => denied_peers::add_denied(s, 0, DeniedNode::StaysUnknown),
+            }
+
+            if denial == PeerDenial::Retried {
+                s.shape.metrics = Metrics::Disabled;
+                s.operator = Some(PROMPT_OPERATOR);
+            } else {
+                s.cued.push((Cue::Park, Duration::from_secs(40), Act::AcceptsPeers(0)));
             }
         }
 

@@ -68,6 +68,10 @@ pub struct Setup {
     pub lost: bool,
     /// Whether a voter is down at first, so that its data is in doubt, and a second update follows.
     pub doubted: bool,
+    /// Whether the command replaces a voter's instance, and a second update follows.
+    pub replacing: bool,
+    /// Whether a restarted node cannot reach the vendor's license server, and an operator resumes each pause.
+    pub unvalidated: bool,
     /// Whether the followers' replication ports are closed.
     pub closed: bool,
     /// Whether a consumer and the projections do not survive an election.
@@ -103,6 +107,10 @@ pub struct Setup {
     pub denies_peers: Option<PeerDenial>,
     /// Whether a copy is restored at the crash, and its operator tries to supersede the update.
     pub copied: bool,
+    /// Whether EC2 does not list that copy.
+    pub unlisted: bool,
+    /// Whether the leader becomes unreachable while the second node is down, and an operator cancels the parked update.
+    pub unconfirmed: bool,
     /// Whether an operator stops all instances at the crash, and starts them again later.
     pub stopped: bool,
     /// Whether the event store uses locks, an intruder tries to take part, and another client uses the offer.
@@ -125,6 +133,10 @@ pub enum PeerDenial {
     Repaired,
     /// It has no metrics, and an operator retries the update.
     Retried,
+    /// Its peers deny it instead. It catches up, and is repaired after the park.
+    DeniedCatchesUp,
+    /// Its peers deny it instead. It stays `Unknown`, and is repaired after the park.
+    DeniedStaysUnknown,
 }
 
 /// A resize to a smaller type, with a canary.
@@ -164,6 +176,8 @@ impl Setup {
             mistaken,
             lost,
             doubted,
+            replacing,
+            unvalidated,
             closed,
             workloads,
             denied,
@@ -182,6 +196,8 @@ impl Setup {
             canary,
             denies_peers,
             copied,
+            unlisted,
+            unconfirmed,
             stopped,
             restricted,
             forgotten,
@@ -198,6 +214,8 @@ impl Setup {
             (mistaken, "+mistaken"),
             (lost, "+lost"),
             (doubted, "+doubted"),
+            (replacing, "+replacing"),
+            (unvalidated, "+unvalidated"),
             (closed, "+closed"),
             (workloads, "+workloads"),
             (denied, "+denied"),
@@ -210,6 +228,8 @@ impl Setup {
             (sleeps, "+sleeps"),
             (steps, "+steps"),
             (copied, "+copied"),
+            (unlisted, "+unlisted"),
+            (unconfirmed, "+unconfirmed"),
             (stopped, "+stopped"),
             (restricted, "+restricted"),
             (forgotten, "+forgotten"),
@@ -365,12 +385,19 @@ fn rare_setups() -> Vec<Setup> {
         Setup { denies_peers: Some(PeerDenial::Repaired), ..resize },
         Setup { denies_peers: Some(PeerDenial::Repaired), canary, ..resize },
         Setup { denies_peers: Some(PeerDenial::Retried), operation: Operation::Upgrade, apply, ..resize },
+        Setup { denies_peers: Some(PeerDenial::DeniedCatchesUp), ..resize },
+        Setup { denies_peers: Some(PeerDenial::DeniedCatchesUp), canary, ..resize },
+        Setup { denies_peers: Some(PeerDenial::DeniedStaysUnknown), ..resize },
+        Setup { unconfirmed: true, hooks: true, ..resize },
         Setup { copied: true, ..resize },
+        Setup { copied: true, unlisted: true, ..resize },
         Setup { copied: true, stopped: true, ..resize },
         Setup { operation: Operation::NoRestart, ..resize },
         Setup { restricted: true, probe: true, ..resize },
         Setup { restricted: true, apply, ..resize },
         Setup { forgotten: true, ..resize },
         Setup { forgotten: true, operation: Operation::Upgrade, apply, ..resize },
+        Setup { replacing: true, operation: Operation::Upgrade, ..resize },
+        Setup { unvalidated: true, ..resize },
     ]
 }

@@ -1,29 +1,21 @@
-//! What this process has observed of the calls that peers make to a restarted node.
+//! What this process has observed of the calls between a restarted node and its peers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use super::metrics::{MetricsRead, NodeMetrics};
+use crate::domain::gossip_calls::{GossipCalls, OwnCalls};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::time::Moment;
-use crate::domain::watch::ClusterWatch;
+use crate::domain::watch::{ClusterWatch, NodeTrack};
 use crate::update::Update;
 
 /// How long a node is watched. On real servers, some peer lists a denying node as dead at least every six seconds.
 pub(super) const WATCHED_FOR: Duration = Duration::from_secs(30);
 
-/// What a node's metrics show about its peers' calls to its current process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AcceptedCalls {
-    AtLeastOne,
-    NoneYet,
-    /// The node has no metrics, or denies them to the worker's user.
-    Unreadable,
-}
-
 #[derive(Debug, Default)]
 pub struct PeerCallsWatch {
-    /// Each node's latest metrics, and when they were requested.
-    metrics: BTreeMap<NodeName, (Moment, AcceptedCalls)>,
+    metrics: BTreeMap<NodeName, NodeMetrics>,
     listings: Option<Listings>,
 }
 
@@ -61,8 +53,8 @@ impl Listings {
 
 impl PeerCallsWatch {
     /// Records a node's metrics, which were requested at `sent`.
-    pub fn observe_metrics(&mut self, node: NodeName, sent: Moment, calls: AcceptedCalls) {
-        self.metrics.insert(node, (sent, calls));
+    pub fn observe_metrics(&mut self, node: NodeName, sent: Moment, read: MetricsRead) {
+        self.metrics.entry(node).or_default().note(sent, read);
     }
 
     /// Records how the peers list the restarted node. A node that is still catching up may be too busy to respond to
@@ -86,11 +78,29 @@ impl PeerCallsWatch {
         }
     }
 
-    /// The metrics of the node's current process, if they have been read.
-    pub(super) fn accepted_calls(&self, node: &NodeName, watch: &ClusterWatch) -> Option<AcceptedCalls> {
-        let (sent, calls) = self.metrics.get(node)?;
+    /// The counts of the node's current process, unless they were requested before `since`.
+    pub(super) fn calls_since(&self, node: &NodeName, watch: &ClusterWatch, since: Moment) -> Option<GossipCalls> {
         let process_seen_at = watch.node(node)?.process_seen_at()?;
-        (*sent >= process_seen_at).then_some(*calls)
+        self.metrics.get(node)?.calls_since(since.max(process_seen_at))
+    }
+
+    /// The counts of the node's current process, if they have been read.
+    pub(super) fn calls(&self, node: &NodeName, watch: &ClusterWatch) -> Option<GossipCalls> {
+        self.calls_since(node, watch, Moment::default())
+    }
+
+    /// Whether the metrics of the node's current process have been unreadable since `since`.
+    pub(super) fn is_unreadable_since(&self, node: &NodeName, watch: &ClusterWatch, since: Moment) -> bool {
+        let Some(process_seen_at) = watch.node(node).and_then(NodeTrack::process_seen_at) else { return false };
+        self.metrics.get(node).is_some_and(|metrics| metrics.is_unreadable_since(since.max(process_seen_at)))
+    }
+
+    /// Whether no call of the node's current process to a peer has succeeded, although it has run for [`WATCHED_FOR`].
+    /// The first calls of a healthy process may fail too.
+    pub(in crate::update) fn is_denied_by_peers(&self, node: &NodeName, watch: &ClusterWatch, now: Moment) -> bool {
+        let Some(process_seen_at) = watch.node(node).and_then(NodeTrack::process_seen_at) else { return false };
+        let have_all_failed = self.calls(node, watch).is_some_and(|calls| calls.own == OwnCalls::AllFailed);
+        have_all_failed && now.since(process_seen_at) >= WATCHED_FOR
     }
 
     /// The peer that has listed `process` as dead, alive and dead again.

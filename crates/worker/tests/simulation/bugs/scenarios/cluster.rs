@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout_sim::model::Fault;
+use esdb_rollout_sim::world::LicenseServer;
 use esdb_rollout_sim::world::Shape;
 use serde_json::json;
 
@@ -110,6 +111,10 @@ pub fn license_covers_only_the_old_type(seed: u64) -> Scenario {
     s
 }
 
+pub fn license_server_is_lost(seed: u64) -> Scenario {
+    Scenario { license_server: LicenseServer::Lost, ..license_covers_only_the_old_type(seed) }
+}
+
 pub fn wait_at_a_gate(bug: Bug, seed: u64) -> Scenario {
     let mut s = requesting(seed, json!({ "gates": ["afterFirst"] }));
     if bug == Bug::OverlooksAnOutage {
@@ -146,6 +151,12 @@ pub fn replica_never_boots(seed: u64) -> Scenario {
     s.heal_at = 420 * SECOND;
     s.acts = vec![(5 * SECOND, Act::Breaks(LastingFault::Node(3, Damage::NeverBoots)))];
     s.ends_within = Duration::ZERO;
+    s
+}
+
+pub fn follower_is_denied_by_its_peers(seed: u64) -> Scenario {
+    let mut s = requesting(seed, json!({}));
+    crate::denied_peers::add_denied(&mut s, 0, esdb_rollout_sim::world::DeniedNode::CatchesUp);
     s
 }
 
