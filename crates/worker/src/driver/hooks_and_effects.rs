@@ -8,6 +8,7 @@ use tokio::task::JoinHandle;
 use super::Driver;
 use crate::commands::{AroundNode, Job, RunResult};
 use crate::domain::capacity::Reservation;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::event::{Hook, Operation};
 use crate::lifecycle::action::CallOutcome;
@@ -60,7 +61,14 @@ impl Driver {
             (Hook::WhileOut, AroundNode::WhileOut),
         ] {
             let Some(run) = commands.around(&self.cluster, when) else { continue };
-            let limit = commands.terms(&self.cluster, &run).map_or(ADDRESS_TIMEOUT, |terms| terms.limit);
+            let limit = match commands.terms(&self.cluster, &run) {
+                Ok(terms) => terms.limit,
+                Err(reason) if reason.code == Code::COMMAND_REFUSED.as_str() => {
+                    setup.refused_hooks.insert(hook, (run, reason));
+                    continue;
+                }
+                Err(_) => ADDRESS_TIMEOUT,
+            };
             setup.hooks.insert(hook, (run, limit));
         }
 

@@ -47,7 +47,7 @@ fn with_steps(rig: &Rig, steps: Steps) -> Rig {
 async fn run_session(rig: &Rig, history: History, goal: Goal, limit: Duration) -> Option<Ending> {
     let clusters = rig.worker(1).clusters;
     let (cluster, handle) = clusters.first_key_value().unwrap();
-    let commands: Arc<dyn Commands> = Arc::new(Configuration { shell: Shell::new(rig), hooks: &[] });
+    let commands: Arc<dyn Commands> = Arc::new(Configuration { shell: Shell::new(rig), hooks: &[], refused: None });
     let new_worker = Box::new(|| (rig.worker(1), commands.clone()));
     let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
 

@@ -68,7 +68,7 @@ async fn a_denied_lease_holder_starts_its_node_and_only_then_exits() {
 async fn the_worker_of_one_update_exits_if_only_that_update_is_denied() {
     let (rig, denied, denies) = rigs(UPDATE_APPENDS);
     let (_stop, stopped) = watch::channel(Stop::No);
-    let commands = Arc::new(Configuration { shell: Shell::new(&rig), hooks: &[] });
+    let commands = Arc::new(Configuration { shell: Shell::new(&rig), hooks: &[], refused: None });
     let worker = tokio::spawn(denied.worker(0).run_update(commands, "prod".into(), rig.update, stopped));
 
     until_a_voter_stops(&rig).await;
@@ -148,7 +148,7 @@ async fn a_denied_guard_starts_nothing_while_the_event_store_has_a_leader() {
 
     let tap = Arc::new(CutOffThenDenied { reaches_the_leader: AtomicBool::new(false) });
     let (_stop, stopped) = watch::channel(Stop::No);
-    let commands = Arc::new(Configuration { shell: Shell::new(&rig), hooks: &[] });
+    let commands = Arc::new(Configuration { shell: Shell::new(&rig), hooks: &[], refused: None });
     let worker = tapped(&rig, tap.clone()).worker(0);
     let _worker = tokio::spawn(worker.run_update(commands, "prod".into(), rig.update, stopped));
 

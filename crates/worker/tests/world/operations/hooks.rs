@@ -11,7 +11,7 @@ use esdb_rollout_worker::RunResult;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{LIMIT, Shell, TIMEOUT, append, park_code, patch, phase, seconds, start, with_restart};
+use super::{Configuration, LIMIT, Shell, TIMEOUT, append, park_code, patch, phase, seconds, start, with_restart};
 use crate::write_probe::retry;
 
 /// The hooks that take a node out of a proxy before its update, and put it back afterwards.
@@ -191,6 +191,36 @@ async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     assert_eq!(stream.verdict(), "completed", "{stream}");
     assert!(shell.drained().is_empty(), "{stream}");
     assert_eq!(shell.runs("drain").len(), 4, "{stream}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+async fn no_node_is_drained_by_a_worker_that_cannot_run_a_configured_hook() {
+    for (refused, cancels) in [("refill", false), ("refill", true), ("drain", true), ("alarm", true)] {
+        let rig = Rig::new(quick_world(516));
+        let truth = rig.watch_truth();
+        let shell = Shell::new(&rig);
+        start(&rig, &Spec::default()).await;
+        let hooks = &["drain", "refill", "alarm"];
+        let first = Configuration { shell: shell.clone(), hooks, refused: Some(refused) }.worker(&rig, 0);
+
+        sleep(seconds(200)).await;
+        let stream = rig.read().await;
+        assert!(shell.runs("drain").is_empty(), "{refused}\n{stream}");
+        assert_eq!(truth.stops(), [0; 4], "{refused}\n{stream}");
+        assert_eq!(park_code(&stream), Some("hooksMissing"), "{refused}\n{stream}");
+        assert!(stream.status().to_string().contains("the variable TOKEN"), "{refused}\n{stream}");
+
+        if cancels {
+            rig.append(CancelRequested::default().into(), 2).await;
+            assert_eq!(rig.until_end(seconds(20)).await.verdict(), "cancelled");
+        } else {
+            first.terminate().await;
+            let _second = shell.worker(&rig, 1, hooks);
+            rig.until_end(LIMIT).await.assert_completed();
+            assert_eq!(shell.runs("refill").len(), 4);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

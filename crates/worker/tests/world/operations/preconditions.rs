@@ -164,7 +164,7 @@ async fn start(rig: &Rig, options: Value) -> (Arc<Shell>, Process) {
 fn another_worker(shell: &Arc<Shell>, rig: &Rig, number: u128) -> Process {
     let mut worker = rig.worker(number);
     worker.writer.worker = format!("w{number}").as_str().into();
-    let commands = Arc::new(Configuration { shell: shell.clone(), hooks: HOOKS });
+    let commands = Arc::new(Configuration { shell: shell.clone(), hooks: HOOKS, refused: None });
     let (task, stop) = rig.spawn_with(worker, commands);
     Process { task, stop }
 }

@@ -63,7 +63,10 @@ impl HookAttempts {
 impl DecisionContext<'_> {
     /// The hooks in this worker's configuration.
     pub(in crate::update) fn configured_hooks(&self) -> HookNames {
-        let name = |hook| self.hook_name(hook);
+        let name = |hook| match self.signals.setup.refused_hooks.get(&hook) {
+            Some((run, _)) => Some(HookNames::display_name(&run.command)),
+            None => self.hook_name(hook),
+        };
         HookNames {
             before_node: name(Hook::BeforeNode),
             after_node: name(Hook::AfterNode),
@@ -75,17 +78,18 @@ impl DecisionContext<'_> {
         self.signals.setup.hooks.get(&hook).map(|(run, _)| HookNames::display_name(&run.command))
     }
 
-    /// Whether the plan names the hook, or this worker has it.
+    /// Whether the plan or this worker's configuration names the hook.
     fn has_hook(&self, hook: Hook) -> bool {
-        self.update.hooks.required.get(hook).is_some() || self.can_run_hook(hook)
+        let is_refused = self.signals.setup.refused_hooks.contains_key(&hook);
+        self.update.hooks.required.get(hook).is_some() || self.can_run_hook(hook) || is_refused
     }
 
-    /// Whether this worker's configuration has the hook.
+    /// Whether this worker has the hook, and everything that it needs.
     fn can_run_hook(&self, hook: Hook) -> bool {
         self.signals.setup.hooks.contains_key(&hook)
     }
 
-    /// The hooks that the plan names and this worker lacks.
+    /// The hooks that the update needs and this worker cannot run.
     fn missing_hooks(&self) -> impl Iterator<Item = Hook> {
         let hooks = [Hook::BeforeNode, Hook::AfterNode, Hook::WhileOut].into_iter();
         hooks.filter(|hook| self.has_hook(*hook) && !self.can_run_hook(*hook))
@@ -182,17 +186,30 @@ impl DecisionContext<'_> {
     }
 
     fn step_for_missing_hooks(&self, node: &NodeName, keys: &str) -> Decision {
-        let found = format!("the update was planned with hooks that this worker's configuration lacks: {keys}");
+        let (found, fix) = match self.signals.setup.refused_hooks.first_key_value() {
+            Some((hook, (_, reason))) => (format!("{}: {}", hook.key(), reason.found), reason.remedy.as_str()),
+            None => (
+                format!("the update was planned with hooks that this worker's configuration lacks: {keys}"),
+                "add them to the cluster's [hooks] and restart the worker, or start a worker that has them",
+            ),
+        };
+
         let gate = Some(GateName::HooksMissing);
         if !self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER) || self.is_parked(gate, Code::HOOKS_MISSING) {
             return self.offer_lease(node, Code::HOOKS_MISSING, found);
         }
 
-        let remedy = format!(
-            "add them to the cluster's [hooks] and restart the worker, or start a worker that has them; to skip them for {node}: `esdb-rollout retry {}`",
-            self.observed.update
-        );
+        let skipped = if self.signals.setup.refused_hooks.is_empty() { "them" } else { keys };
+        let remedy = format!("{fix}; to skip {skipped} for {node}: `esdb-rollout retry {}`", self.observed.update);
         self.park(gate, Code::HOOKS_MISSING, found, remedy)
+    }
+
+    /// Why this worker cannot run a hook that the update needs.
+    fn why_missing(&self, hook: Hook) -> &str {
+        match self.signals.setup.refused_hooks.get(&hook) {
+            Some((_, reason)) => &reason.found,
+            None => NOT_CONFIGURED,
+        }
     }
 
     /// Whether the retry of a hook that failed `at` that moment must wait. A new lease holder retries at once, because a
@@ -257,7 +274,7 @@ impl DecisionContext<'_> {
             }
         }
         for hook in self.missing_hooks().filter(|hook| *hook != Hook::AfterNode) {
-            skipped.push(skip(hook, NOT_CONFIGURED));
+            skipped.push(skip(hook, self.why_missing(hook)));
         }
 
         if self.cycle_before(node).is_some_and(|cycle| cycle.before.succeeded_at().is_some()) {
@@ -341,7 +358,7 @@ impl DecisionContext<'_> {
     fn step_for_missing_after_node(&self, node: &NodeName, gates: &Gates<'_>) -> Option<Decision> {
         let gives_up = self.may_end_without_after_node() && self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER);
         if gives_up || self.is_overridden(GateName::HooksMissing) {
-            return Some(skip_after_node(node, NOT_CONFIGURED.into()));
+            return Some(skip_after_node(node, self.why_missing(Hook::AfterNode).into()));
         }
         if !self.needs_cleanups(gates) {
             return None;
