@@ -292,6 +292,11 @@ pub(super) fn parse_version(json: &[u8]) -> Option<ServerVersion> {
     ServerVersion::parse(response.get("esVersion")?.as_str()?)
 }
 
+/// Whether the response to `GET /license` has `isValid`. The server reports every value as a string.
+pub(super) fn is_license_validated(json: &[u8]) -> bool {
+    serde_json::from_slice::<serde_json::Value>(json).is_ok_and(|response| response["isValid"] == "true")
+}
+
 /// The load and memory usage from the response to `GET /stats`, if present. The CPU percentage that some versions
 /// report is ignored, because it is a single instant's sample.
 pub(super) fn parse_usage(json: &[u8]) -> Option<Usage> {

@@ -11,6 +11,7 @@ use crate::concurrent::{describe_each, read_each};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
+use crate::domain::license::License;
 use crate::domain::reason::Code;
 use crate::event::{NodeResult, Operation, Reason, UpdateRequested};
 use crate::lifecycle::limits::NODE_CALL_TIMEOUT;
@@ -105,9 +106,9 @@ impl NodesAndHistory {
     }
 }
 
-/// Queries whether a node has a valid license. `Err` describes why the query failed.
-pub(super) async fn has_license(admin: &dyn ClusterAdmin, node: &Address) -> Result<bool, String> {
-    match tokio::time::timeout(NODE_CALL_TIMEOUT, admin.has_license(node)).await {
+/// Queries a node's license. `Err` describes why the query failed.
+pub(super) async fn query_license(admin: &dyn ClusterAdmin, node: &Address) -> Result<License, String> {
+    match tokio::time::timeout(NODE_CALL_TIMEOUT, admin.license(node)).await {
         Ok(result) => result.map_err(|error| error.to_string()),
         Err(_) => Err(format!("no response within {} s", NODE_CALL_TIMEOUT.as_secs())),
     }

@@ -4,6 +4,7 @@
 use axum::Router;
 use axum::routing::any;
 use esdb_rollout::domain::ids::Address;
+use esdb_rollout::domain::license::License;
 use esdb_rollout::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout::esdb::{AdminConfig, HttpAdmin, Projections, ProjectionsLeader, StoreConfig};
 use esdb_rollout::ports::ClusterAdmin;
@@ -128,7 +129,10 @@ async fn auto_scavenge_and_the_license_are_read_and_simulated_as_recorded() {
     assert_eq!(simulated(&cluster, "/auto-scavenge/enabled").await, parse(&enabled));
 
     let license = bodies(AUTO_SCAVENGE, "GET /license").remove(0);
-    assert_eq!(admin().has_license(&node_with(&[("/license", &license)]).await).await, Ok(true));
+    let temporary = license.replace(r#""isValid":"true""#, r#""isValid":"false""#);
+    for (body, expected) in [(&license, License::Validated), (&temporary, License::Temporary)] {
+        assert_eq!(admin().license(&node_with(&[("/license", body)]).await).await, Ok(expected));
+    }
     cluster.world.with(|w| {
         w.install_license(64);
         w.has_run_for(Duration::from_secs(60));

@@ -16,6 +16,7 @@ use super::catch_up::{Delay, LeaderSamples};
 use super::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use super::disk::Disk;
 use super::ids::{Address, NodeName, ProcessId};
+use super::license::License;
 use super::membership::Gossip;
 use super::survey_details::SurveyDetails;
 use super::time::Moment;
@@ -596,15 +597,15 @@ impl ClusterWatch {
         }
     }
 
-    /// Records whether a node's current process has a valid license, or why the query failed.
-    pub fn absorb_license(&mut self, name: &NodeName, at: Moment, is_valid: Result<bool, String>) {
+    /// Records the license of a node's current process, or why the query failed.
+    pub fn absorb_license(&mut self, name: &NodeName, at: Moment, result: Result<License, String>) {
         let Some(track) = self.nodes.get_mut(name) else { return };
         let process = track.last_own().map(|own| own.process);
         let first_at = match &track.license {
             Some(previous) if previous.process == process && at.since(previous.at) < LICENSE_GAP => previous.first_at,
             Some(_) | None => at,
         };
-        track.license = Some(LicensePoll { process, first_at, at, is_valid });
+        track.license = Some(LicensePoll { process, first_at, at, result });
     }
 
     /// Records the replication subscriptions. The caller must pass only the leader's report.

@@ -55,6 +55,7 @@ pub(crate) use replicas::{data_stays, without_down_replicas};
 pub(crate) use request::check_request;
 pub use request::matches_pattern;
 pub use resolved::{Disruption, ResolvedSpec};
+pub(crate) use server::types_of_the_same_size;
 pub use waiver::{Waiver, answer as answer_waiver, refusal as waiver_refusal};
 
 pub use scaling_down::may_scale_down;

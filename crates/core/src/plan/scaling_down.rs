@@ -69,39 +69,40 @@ pub(super) fn type_too_small(input: &CheckInput<'_>) -> Finding {
 
     let usage = input.observed.watch.survey_details().usage.get(&leader.node).copied().unwrap_or_default();
     let smaller = smaller_types(input);
-    Finding::worst(smaller.iter().map(|(name, candidate)| {
-        let found = describe_usage(name, candidate.details, &leader.node, usage);
-        match fit(candidate, usage) {
-            Fit::LacksVcpus => overloaded(input, found),
-            Fit::LacksMemory => Finding::warned(found).advising(ENOUGH_MEMORY, TRY_A_CANARY),
-            Fit::Unknown => {
-                let found = format!("the load and memory of the leader {} cannot be compared with {name}", leader.node);
-                Finding::unknown(found)
-            }
-            Fit::Suffices => Finding::passed(found),
-        }
-    }))
+    Finding::worst(
+        smaller.iter().map(|(name, candidate)| compare_with_usage(input, name, candidate, &leader.node, usage)),
+    )
 }
 
-/// How a smaller type compares with the leader's usage.
-enum Fit {
-    LacksVcpus,
-    /// That only warns, because a server's caches grow with the free memory.
-    LacksMemory,
-    Unknown,
-    Suffices,
-}
+fn compare_with_usage(
+    input: &CheckInput<'_>,
+    name: &InstanceType,
+    candidate: &SmallerType<'_>,
+    leader: &NodeName,
+    usage: Usage,
+) -> Finding {
+    let unknown =
+        || Finding::unknown(format!("the load and memory of the leader {leader} cannot be compared with {name}"));
+    let Some((vcpus, load)) = candidate.details.vcpus.zip(usage.load) else { return unknown() };
+    let memory = candidate.details.memory_mib.map(|mib| mib << 20).zip(usage.process_memory);
 
-fn fit(candidate: &SmallerType<'_>, usage: Usage) -> Fit {
-    let vcpus_and_load = candidate.details.vcpus.zip(usage.load);
-    if candidate.has_fewer_vcpus && vcpus_and_load.is_some_and(|(vcpus, load)| f64::from(vcpus) < load) {
-        return Fit::LacksVcpus;
+    let found = match memory {
+        Some((total, used)) => format!(
+            "{name} has {vcpus} vCPUs and {}; the leader {leader} has a load of {load:.1} and uses {}",
+            gigabytes(total),
+            gigabytes(used)
+        ),
+        None => format!("{name} has {vcpus} vCPUs; the leader {leader} has a load of {load:.1}"),
+    };
+
+    if candidate.has_fewer_vcpus && f64::from(vcpus) < load {
+        return overloaded(input, found);
     }
-
-    match candidate.details.memory_mib.zip(usage.process_memory) {
-        Some((memory_mib, used_bytes)) if memory_mib << 20 < used_bytes => Fit::LacksMemory,
-        Some(_) if vcpus_and_load.is_some() => Fit::Suffices,
-        Some(_) | None => Fit::Unknown,
+    match memory {
+        // That only warns, because a server's caches grow with the free memory.
+        Some((total, used)) if total < used => Finding::warned(found).advising(ENOUGH_MEMORY, TRY_A_CANARY),
+        Some(_) => Finding::passed(found),
+        None => unknown(),
     }
 }
 
@@ -117,19 +118,6 @@ fn overloaded(input: &CheckInput<'_>, found: String) -> Finding {
         return Finding::warned(format!("{found}; such a load at the start time would reject the update"));
     }
     Finding::failed(found)
-}
-
-fn describe_usage(name: &InstanceType, details: &TypeDetails, leader: &NodeName, usage: Usage) -> String {
-    let vcpus = details.vcpus.map_or("?".to_owned(), |vcpus| vcpus.to_string());
-    let load = usage.load.map_or("?".to_owned(), |load| format!("{load:.1}"));
-    match details.memory_mib.zip(usage.process_memory) {
-        Some((memory_mib, used_bytes)) => format!(
-            "{name} has {vcpus} vCPUs and {}; the leader {leader} has a load of {load} and uses {}",
-            gigabytes(memory_mib << 20),
-            gigabytes(used_bytes)
-        ),
-        None => format!("{name} has {vcpus} vCPUs; the leader {leader} has a load of {load}"),
-    }
 }
 
 pub(super) fn canary_impossible(input: &CheckInput<'_>) -> Finding {

@@ -5,10 +5,14 @@ use std::fmt;
 
 use super::check::{CheckInput, NodeInput};
 use super::finding::{Finding, not_reported};
+use super::scaling_down::details;
 use crate::domain::cluster::ServerVersion;
 use crate::domain::disk::gigabytes;
-use crate::domain::instance::TypeInfo;
+use crate::domain::ids::InstanceType;
+use crate::domain::instance::TypeDetails;
+use crate::domain::license::License;
 use crate::event::Operation;
+use crate::lifecycle::observed::Survey;
 
 /// The server version of a node, parsed and as the node reports it.
 pub(super) fn version<'a>(input: &'a CheckInput<'_>, node: &NodeInput<'_>) -> Option<(ServerVersion, &'a str)> {
@@ -24,8 +28,8 @@ struct MachineSize {
 }
 
 impl MachineSize {
-    fn of(info: &TypeInfo) -> Option<Self> {
-        Some(Self { vcpus: info.details.vcpus?, memory_mib: info.details.memory_mib? })
+    fn of(details: &TypeDetails) -> Option<Self> {
+        Some(Self { vcpus: details.vcpus?, memory_mib: details.memory_mib? })
     }
 }
 
@@ -35,17 +39,27 @@ impl fmt::Display for MachineSize {
     }
 }
 
+/// The `present` type, and each requested type that is known to have the same vCPUs and memory.
+pub(crate) fn types_of_the_same_size(survey: &Survey, present: &InstanceType) -> Vec<InstanceType> {
+    let size_of = |instance_type: &InstanceType| details(survey, instance_type).and_then(MachineSize::of);
+    let mut types = vec![present.clone()];
+    if let Some(size) = size_of(present) {
+        types.extend(survey.types.keys().filter(|other| *other != present && size_of(other) == Some(size)).cloned());
+    }
+    types
+}
+
 /// A license identifies a machine by its MAC address, its number of processors and its memory.
 pub(super) fn licensed_machine_changes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let supports_licenses = version(input, node).is_some_and(|(version, _)| version.supports_licenses());
     let license = input.observed.watch.node(node.name).and_then(|track| track.license());
     let Some(license) = license else { return Finding::NOT_APPLICABLE };
-    if !supports_licenses || license.is_valid == Ok(false) {
+    if !supports_licenses || license.result == Ok(License::Absent) {
         return Finding::NOT_APPLICABLE;
     }
 
-    let current = input.current_type(node.instance).and_then(MachineSize::of);
-    node.each_type(input, |target| match (current.zip(MachineSize::of(target)), &license.is_valid) {
+    let current = input.current_type(node.instance).and_then(|info| MachineSize::of(&info.details));
+    node.each_type(input, |target| match (current.zip(MachineSize::of(&target.details)), &license.result) {
         (Some((before, after)), _) if before == after => Finding::passed(before.to_string()),
         (_, Err(error)) => Finding::unknown(format!("cannot read the license: {error}")),
         (Some((before, after)), Ok(_)) => {

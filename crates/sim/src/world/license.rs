@@ -5,9 +5,21 @@ use std::time::Duration;
 
 use super::state::World;
 use crate::model::NodeIx;
+use esdb_rollout_core::domain::license::License;
 
 /// How long a starting server waits for the vendor's license server. Until then it reports no license.
 const VALIDATION: Duration = Duration::from_secs(15);
+
+/// Whether the nodes reach the vendor's license server. A starting server that does not grants itself a temporary
+/// license.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LicenseServer {
+    #[default]
+    Reachable,
+    /// Only the processes that ran before the simulation began have reached it.
+    Lost,
+    NeverReached,
+}
 
 impl World {
     /// Returns the server version of a node's process or, if none runs, the version that is installed.
@@ -31,9 +43,39 @@ impl World {
             && node.licensed_vcpus.is_some_and(|limit| vcpus.is_some_and(|vcpus| vcpus <= limit))
     }
 
-    /// Returns whether a node's `GET /license` reports a license.
-    pub fn reports_license(&self, n: NodeIx) -> bool {
-        self.license_covers(n) && self.process_age(n) >= VALIDATION
+    pub fn set_license_server(&mut self, license_server: LicenseServer) {
+        self.license_server = license_server;
+    }
+
+    pub fn license_server(&self) -> LicenseServer {
+        self.license_server
+    }
+
+    /// Returns whether a node has a license key, which its process could not validate.
+    pub fn has_temporary_license(&self, n: NodeIx) -> bool {
+        let node = &self.nodes[n];
+        if node.licensed_vcpus.is_none() || !is_at_least(self.server_version(n), 24, 10) {
+            return false;
+        }
+
+        match self.license_server {
+            LicenseServer::Reachable => false,
+            LicenseServer::Lost => node.started.is_some(),
+            LicenseServer::NeverReached => true,
+        }
+    }
+
+    /// Returns the license that a node's `GET /license` reports.
+    pub fn license(&self, n: NodeIx) -> License {
+        if self.process_age(n) < VALIDATION {
+            License::Absent
+        } else if self.has_temporary_license(n) {
+            License::Temporary
+        } else if self.license_covers(n) {
+            License::Validated
+        } else {
+            License::Absent
+        }
     }
 }
 

@@ -74,6 +74,7 @@ pub struct World {
     pub(super) facts: Facts,
     /// The vCPUs that the leader needs.
     pub(super) leader_load: Option<f64>,
+    pub(super) license_server: super::LicenseServer,
     pub(super) capacity: Capacity,
     pub(super) auto_scaling: AutoScaling,
     /// The ids of completed scavenges.

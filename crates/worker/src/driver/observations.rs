@@ -16,7 +16,7 @@ use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::time::Moment;
 use crate::domain::watch::{Answer, ClusterWatch};
 use crate::event::{PlannedMember, UpdatePlanned, UpdateRequested};
-use crate::inspect::has_license;
+use crate::inspect::query_license;
 use crate::lifecycle::action::Call;
 use crate::lifecycle::limits::{SURVEY_TIMEOUT, UNSEEN_AFTER};
 use crate::lifecycle::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
@@ -530,11 +530,11 @@ impl Observations {
             if state.is_off() {
                 return Err(format!("the instance is {state}"));
             }
-            has_license(&*handle.admin, &member.address).await
+            query_license(&*handle.admin, &member.address).await
         });
 
-        for ((node, _), is_valid) in licenses.await {
-            self.watch.absorb_license(node, clock.now(), is_valid);
+        for ((node, _), license) in licenses.await {
+            self.watch.absorb_license(node, clock.now(), license);
         }
     }
 }

@@ -10,7 +10,7 @@ use super::hooks_and_effects::RunningCommand;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::time::Moment;
 use crate::freeze::read_freeze;
-use crate::inspect::has_license;
+use crate::inspect::query_license;
 use crate::lifecycle::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
 use crate::lifecycle::steps::left_to_do;
 use crate::perform::query_node;
@@ -41,9 +41,9 @@ impl Driver {
             Query::Group(name) => self.read_group(&name).await,
             Query::Scavenge { node, id } => self.poll_scavenge(&node, id.as_deref()).await,
             Query::License { node, address } => {
-                let is_valid = has_license(&*self.handle.admin, &address).await;
+                let license = query_license(&*self.handle.admin, &address).await;
                 let now = self.now();
-                self.observations.watch.absorb_license(&node, now, is_valid);
+                self.observations.watch.absorb_license(&node, now, license);
             }
             Query::Usage(node, address) => {
                 let usage = query_node(&address, self.handle.admin.usage(&address)).await.flatten();

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::domain::ids::{Address, ClusterName};
+use esdb_rollout_core::domain::ids::{Address, ClusterName, UpdateId};
+use esdb_rollout_core::domain::license::License;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::event::*;
 use esdb_rollout_core::event::{HookNames, LicenseStatus, Operation, Run, Spec};
@@ -15,6 +16,7 @@ use esdb_rollout_core::ports::{ClusterAdmin, Expected, NewEvent, NodeError};
 use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::WorldConfig;
+use esdb_rollout_sim::world::LicenseServer;
 use esdb_rollout_views::plan::PlanView;
 use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Terms, preview, read_history};
@@ -105,7 +107,7 @@ async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
         ("26.0.3", Some("26.1.0"), None, false),
         ("26.0.3", Some("26.2.2"), None, false),
         ("26.1.2", None, Some("26.2"), false),
-        ("25.1.4", Some("26.0.3"), None, true),
+        ("25.1.4", Some("26.0.3"), None, false),
         ("25.1.4", Some("26.2.2"), None, true),
         ("26.1.2", Some("26.3.0"), None, true),
         ("24.10.14", Some("latest"), None, false),
@@ -212,13 +214,86 @@ async fn a_lost_license_pauses_the_update_after_a_takeover_and_a_rollback_restor
     for text in ["esdb-4: the server has no valid license; check its log", "WARNING: serverLicense: esdb-4 rejoined"] {
         assert!(paused.to_string().contains(text), "{paused}");
     }
-    assert_eq!(rig.world.with(|w| (0..4).filter(|n| !w.reports_license(*n)).count()), 1);
+    assert_eq!(rig.world.with(|w| (0..4).filter(|n| !w.license(*n).is_present()).count()), 1);
 
     rig.append(RollbackRequested::default().into(), 2).await;
     let stream = rig.until_end(LIMIT).await;
     stream.expect_cancelled();
     assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Invalid, LicenseStatus::Valid]);
-    assert!(rig.world.with(|w| (0..4).all(|n| w.reports_license(n))));
+    assert!(rig.world.with(|w| (0..4).all(|n| w.license(n).is_present())));
+}
+
+/// A licensed cluster whose nodes do not reach the vendor.
+fn without_vendor(license_server: LicenseServer) -> Rig {
+    let rig = cluster("26.0.3", Some(64));
+    rig.world.with(|w| w.set_license_server(license_server));
+    rig
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_new_machine_with_a_temporary_license_pauses_the_update_until_it_is_resumed() {
+    // This type changes only the memory.
+    let rig = without_vendor(LicenseServer::Lost);
+    rig.append(request("r6i.large").into(), 1).await;
+    let (first, _stop) = rig.spawn(0);
+
+    // The next worker knows only from the plan that the license was valid.
+    rig.until("NodeRejoined", 1).await;
+    first.abort();
+    let _second = rig.spawn(1);
+    tokio::time::sleep(Duration::from_secs(600)).await;
+
+    let paused = status(&rig).await.to_string();
+    assert_eq!(rig.read().await.count("NodeSelected"), 1, "{paused}");
+    for text in ["serverLicense", "temporary", "esdb-rollout resume"] {
+        assert!(paused.contains(text), "{paused}");
+    }
+
+    rig.world.with(|w| w.set_license_server(LicenseServer::Reachable));
+    rig.append(ResumeRequested::default().into(), 2).await;
+    rig.until_end(LIMIT).await.assert_completed();
+    let valid = LicenseStatus::Valid;
+    assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Invalid, valid, valid, valid]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_temporary_license_counts_unless_a_resize_replaces_a_validated_machine() {
+    let of_the_same_size = UpdateRequested { fallback_types: Some(vec!["r6i.large".into()]), ..request("m6a.large") };
+    let mut rollback = request("m6i.xlarge");
+    rollback.spec.rolls_back = Some(UpdateId(uuid::Uuid::from_u128(9)));
+
+    for (license_server, request) in [
+        (LicenseServer::NeverReached, request("m6i.xlarge")),
+        (LicenseServer::Lost, of_the_same_size),
+        (LicenseServer::Lost, restart()),
+        (LicenseServer::Lost, rollback),
+    ] {
+        let rig = without_vendor(license_server);
+        let stream = rig.run_to_end(request, LIMIT).await.assert_completed();
+        assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Valid; 4], "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_wait_for_a_validated_license_ends_with_it_or_with_a_cancellation_or_rollback() {
+    for command in [None, Some(CancelRequested::default().into()), Some(RollbackRequested::default().into())] {
+        let rig = without_vendor(LicenseServer::Lost);
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        let _worker = rig.spawn(0);
+
+        rig.until("NodeRejoined", 1).await;
+        tokio::time::sleep(Duration::from_secs(40)).await;
+        assert_eq!(recorded_licenses(&rig).await, []);
+
+        let verdict = if command.is_some() { "cancelled" } else { "completed" };
+        match command {
+            Some(command) => rig.append(command, 2).await,
+            None => rig.world.with(|w| w.set_license_server(LicenseServer::Reachable)),
+        }
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        assert_ne!(recorded_licenses(&rig).await, []);
+        rig.until_end(LIMIT).await.assert_verdict(verdict);
+    }
 }
 
 /// Nodes that respond to `GET /license` with 401 while `denies` is set.
@@ -232,11 +307,11 @@ impl AdminWrapper for DenyingNodes {
         &*self.inner
     }
 
-    async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
+    async fn license(&self, n: &Address) -> Result<License, NodeError> {
         if self.denies.load(Ordering::Relaxed) {
             return Err(NodeError::Status { node: n.clone(), what: "GET /license".into(), status: 401 });
         }
-        self.inner.has_license(n).await
+        self.inner.license(n).await
     }
 }
 

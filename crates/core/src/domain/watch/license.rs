@@ -1,6 +1,7 @@
 //! What a node reports about its license (`GET /license`).
 
 use crate::domain::ids::ProcessId;
+use crate::domain::license::License;
 use crate::domain::time::Moment;
 
 /// The latest query of a node's license.
@@ -12,6 +13,6 @@ pub(crate) struct LicensePoll {
     pub first_at: Moment,
     /// When the latest query returned.
     pub at: Moment,
-    /// Whether the node has a valid license, or why the query failed.
-    pub is_valid: Result<bool, String>,
+    /// The node's license, or why the query failed.
+    pub result: Result<License, String>,
 }

@@ -1,5 +1,8 @@
 //! Checks that a node which had a license still has one after its update.
 //!
+//! A temporary license counts, except on a node that had a validated one and now has another size. The vendor has not
+//! seen that machine, and may later reject it together with all the others.
+//!
 //! The result is a field of `CaughtUp`, and a lost license is a `ForeignChangeSeen`, which pauses the update. No event
 //! type is added, so an older worker can still read a resize.
 
@@ -7,8 +10,12 @@ use std::time::Duration;
 
 use super::DecisionContext;
 use crate::domain::ids::NodeName;
+use crate::domain::license::License;
 use crate::domain::reason::{self, Code};
-use crate::event::{CaughtUp, CheckedLicense, Event, ForeignChangeSeen, LicenseStatus, UpdatePlanned};
+use crate::event::{
+    CaughtUp, CheckedLicense, Event, ForeignChangeSeen, LicenseStatus, PlannedMember, UpdatePlanned, ValidatedMachine,
+};
+use crate::plan::types_of_the_same_size;
 use crate::update::{Decision, Query};
 
 /// How long a node may take to report a valid license. A starting server reports none until the vendor's license
@@ -18,18 +25,51 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between queries. An older result is not used.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-impl DecisionContext<'_> {
-    /// The members whose license is checked after their update. In a licensed cluster, this includes a member whose
-    /// license could not be read.
-    pub(super) fn licensed_members(&self, plan: &UpdatePlanned) -> Vec<NodeName> {
-        let result = |node: &NodeName| Some(&self.observed.watch.node(node)?.license()?.is_valid);
-        let nodes = || plan.members.iter().map(|member| &member.node);
+const ONLY_TEMPORARY: &str =
+    "its new size has only a temporary one, because it cannot reach the vendor's license server";
 
-        let is_cluster_licensed = nodes().any(|node| result(node) == Some(&Ok(true)));
-        if !is_cluster_licensed {
+impl DecisionContext<'_> {
+    /// The members whose license is checked after their update.
+    pub(super) fn licensed_members(&self, plan: &UpdatePlanned) -> Vec<NodeName> {
+        self.members_with(plan, License::is_present).into_iter().map(|member| member.node.clone()).collect()
+    }
+
+    /// The members whose license the vendor must validate again if they get another size.
+    pub(super) fn validated_machines(&self, plan: &UpdatePlanned) -> Vec<ValidatedMachine> {
+        let spec = &self.update.spec;
+        let Some(survey) = self.observed.survey else { return Vec::new() };
+        if !spec.operation.stops_the_instance() || spec.rolls_back.is_some() {
             return Vec::new();
         }
-        nodes().filter(|node| result(node) != Some(&Ok(false))).cloned().collect()
+
+        let machine = |member: &PlannedMember| ValidatedMachine {
+            node: member.node.clone(),
+            types: types_of_the_same_size(survey, &member.old_type),
+        };
+        self.members_with(plan, |license| license == License::Validated).into_iter().map(machine).collect()
+    }
+
+    /// The members that have such a license. If there are any, that includes those whose license could not be read.
+    fn members_with<'p>(&self, plan: &'p UpdatePlanned, is_wanted: fn(License) -> bool) -> Vec<&'p PlannedMember> {
+        let license = |member: &PlannedMember| {
+            let poll = self.observed.watch.node(&member.node)?.license()?;
+            poll.result.clone().ok()
+        };
+        if !plan.members.iter().filter_map(license).any(is_wanted) {
+            return Vec::new();
+        }
+        plan.members.iter().filter(|member| license(member).is_none_or(is_wanted)).collect()
+    }
+
+    /// Whether the current node had a validated license, and now counts as a new machine.
+    fn needs_validation(&self) -> bool {
+        let Some(current) = &self.state.current else { return false };
+        let machines = &self.update.license.validated_machines;
+        let Some(machine) = machines.iter().find(|machine| machine.node == current.node) else { return false };
+
+        let described = self.observed.instances.get(&current.instance).map(|seen| &seen.instance.instance_type);
+        let present_type = current.started_type.as_ref().or(described);
+        present_type.is_none_or(|present_type| !machine.types.contains(present_type))
     }
 
     /// Adds the node's license to `CaughtUp`. `Err`: the query or the wait that must come first.
@@ -48,17 +88,23 @@ impl DecisionContext<'_> {
             return Err(Box::new(Decision::Observe(query)));
         };
 
-        let license = match poll.is_valid {
-            Ok(true) => LicenseStatus::Valid,
-            _ if poll.at.since(poll.first_at) < VALIDATION_TIMEOUT => {
+        let has_time = poll.at.since(poll.first_at) < VALIDATION_TIMEOUT;
+        let (license, license_error) = match &poll.result {
+            Ok(License::Validated) => (LicenseStatus::Valid, None),
+            Ok(License::Temporary) if !self.needs_validation() => (LicenseStatus::Valid, None),
+            // No further node gets the new size after a cancellation or a rollback, so neither waits for the vendor.
+            Ok(License::Temporary) if !has_time || self.is_cancelled_or_rolling_back() => {
+                (LicenseStatus::Invalid, Some(ONLY_TEMPORARY.to_owned()))
+            }
+            Ok(License::Absent) if !has_time => (LicenseStatus::Invalid, None),
+            Err(error) if !has_time => (LicenseStatus::Unknown, Some(error.clone())),
+            Ok(License::Temporary | License::Absent) | Err(_) => {
                 let detail =
                     format!("{node} has caught up; waiting up to two minutes for it to report a valid license");
                 return Err(Box::new(self.delay(Some(node), Code::LICENSE_AWAITED, detail)));
             }
-            Ok(false) => LicenseStatus::Invalid,
-            Err(_) => LicenseStatus::Unknown,
         };
-        let checked = CheckedLicense { license, license_error: poll.is_valid.clone().err() };
+        let checked = CheckedLicense { license, license_error };
         Ok(CaughtUp { checked_license: Some(checked), ..caught_up }.into())
     }
 

@@ -106,6 +106,7 @@ impl DecisionContext<'_> {
             managed,
             adopted_groups: adopted_groups.to_vec(),
             licensed: self.licensed_members(plan),
+            validated_machines: self.validated_machines(plan),
             data_losses: earlier.losses.clone(),
             data_doubts: earlier.doubts.clone(),
         }
@@ -159,6 +160,11 @@ impl DecisionContext<'_> {
         let event = if self.hides_unfinished_task(event)
             && let Some(end) = unwanted_end(self.state, self.observed, self.now)
         {
+            if let Some(Proposal::Wait(waiting)) =
+                self.lifecycle_context().map(|update| update.propose_end(end.clone()))
+            {
+                return Err(Box::new(Decision::Wait(waiting)));
+            }
             end
         } else {
             event.clone()

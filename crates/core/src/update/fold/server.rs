@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Folded;
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::reason;
-use crate::event::{CheckedLicense, Event, NodeRolledBack, NodeUpdated, UpdatePlanned};
+use crate::event::{CheckedLicense, Event, NodeRolledBack, NodeUpdated, UpdatePlanned, ValidatedMachine};
 use crate::update::Update;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::update) struct LicenseState {
     /// The nodes whose license is checked after their update.
     pub licensed: Vec<NodeName>,
+    pub validated_machines: Vec<ValidatedMachine>,
     /// The license of the node that caught up last, if it was checked.
     pub current: Option<CheckedLicense>,
 }
@@ -20,7 +21,8 @@ impl LicenseState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         match folded.event {
             Some(Event::UpdatePlanned(UpdatePlanned { details: Some(planned), .. })) => {
-                self.licensed.clone_from(&planned.licensed)
+                self.licensed.clone_from(&planned.licensed);
+                self.validated_machines.clone_from(&planned.validated_machines);
             }
             Some(Event::CaughtUp(e)) => self.current.clone_from(&e.checked_license),
             Some(Event::NodeSelected(_)) => self.current = None,

@@ -113,6 +113,8 @@ pub(super) struct NodeTruth {
     /// When an update stopped or rebooted it, since its last external stop.
     pub(super) disrupted_at: Vec<Duration>,
     pub(super) replacement: Option<verdicts::Replacement>,
+    /// Whether its license was a temporary one when the latest update was planned.
+    pub(super) had_temporary_license: bool,
 }
 
 fn is_stopping_or_stopped(state: InstanceState) -> bool {
