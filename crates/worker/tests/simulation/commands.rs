@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::ClusterName;
+use esdb_rollout_core::domain::reason::Code;
 use esdb_rollout_core::event::{OnRestartTimeout, Reason, Run};
 use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_core::ports::EventLog;
@@ -14,6 +15,7 @@ use tokio::time::sleep;
 
 use crate::bugs::Bug;
 use crate::invariants::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
+use crate::lasting::replace_without_volume;
 use crate::maintenance::{COMMAND_LIMIT, Declared, HOOK_LIMIT, Hook, RESTART_WAIT, Refused};
 use crate::ports::{FaultyPorts, Shared};
 use crate::scenario::FaultKind;
@@ -24,6 +26,9 @@ const UPGRADE: &str = "upgrade";
 impl Commands for FaultyPorts {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
         if self.hook(&run.command).is_some() {
+            if self.hooks.lack_variables {
+                return Err(Reason::of(Code::COMMAND_REFUSED, "a variable is not set", "a value", "set it"));
+            }
             return Ok(Terms::new(HOOK_LIMIT, false));
         }
 
@@ -58,7 +63,9 @@ impl Commands for FaultyPorts {
     async fn run(&self, job: Job) -> RunResult {
         let n = self.shared.checker(|c| c.of_instance(&job.instance.0));
         let n = n.expect("a node of the cluster");
-        let result = match self.hook(&job.run.command) {
+        let hook = self.hook(&job.run.command);
+        assert!(hook.is_none() || !self.hooks.lack_variables, "a hook runs without its variables");
+        let result = match hook {
             Some((WHILE_OUT, hook)) => self.poll(hook).await,
             Some((name, hook)) => self.run_hook(name, hook, n, &job).await,
             None => self.run_command(n, &job).await,
@@ -163,6 +170,9 @@ impl FaultyPorts {
         let shared = self.shared.clone();
         let task = tokio::spawn(async move {
             sleep(until_restart).await;
+            if script.replaces == Some(n) {
+                shared.observe(|checker, world| replace_without_volume(checker, world, n));
+            }
             if script.restarts_service {
                 shared.observe(|checker, world| {
                     world.kill(n);

@@ -165,3 +165,39 @@ pub fn draw_forgetting(s: &mut Scenario) {
     s.acts.push((Duration::ZERO, Act::Ec2ForgetsTerminated));
     s.acts.sort_by_key(|(at, _)| *at);
 }
+
+/// In some later seeds with a command, or with `ESDB_ROLLOUT_REPLACING` in all, that command replaces the instance of
+/// a node, instead of the node's lasting fault.
+pub fn draw_replacing_command(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "replacing command");
+    let is_drawn = (r.percent(40) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_REPLACING").is_some();
+    let is_command = s.request["run"].is_object();
+    // A group's replacement gets another address.
+    if !is_drawn || !is_command || s.groups.is_some() || s.world.voters < 3 {
+        return;
+    }
+    // The rules know of one replacement of each node.
+    if s.all_acts().any(|act| matches!(act, Act::Breaks(LastingFault::Replaced { .. }))) {
+        return;
+    }
+
+    for (position, (_, act)) in s.acts.iter().enumerate() {
+        if let Act::Breaks(LastingFault::Node(n, _)) = *act {
+            s.script.replaces = Some(n);
+            s.acts.remove(position);
+            return;
+        }
+    }
+}
+
+/// Replaces the instance of node `n` as a command does, unless that has happened. The new one lacks the data volume.
+pub fn replace_without_volume(c: &mut Checker, w: &mut World, n: usize) {
+    let replacement = LastingFault::Replaced { n, is_forgotten: false };
+    if c.lasting.contains(&replacement) {
+        return;
+    }
+
+    terminate(w, n);
+    w.unmount(n);
+    replacement.begin(c, w);
+}

@@ -50,6 +50,8 @@ pub struct Script {
     /// Percent of the runs that exit with an error, after all their effects.
     pub fails: u32,
     pub refused: Refused,
+    /// The node whose instance it replaces.
+    pub replaces: Option<usize>,
 }
 
 impl Script {
@@ -64,6 +66,7 @@ impl Script {
         parks: false,
         fails: 0,
         refused: Refused::Never,
+        replaces: None,
     };
 
     /// Restarts the service, schedules a reboot, and returns.
@@ -107,16 +110,31 @@ pub struct Hooks {
     pub before_node: Option<Hook>,
     pub after_node: Option<Hook>,
     pub while_out: Option<Hook>,
-    /// A worker whose configuration has none of them.
+    /// A worker that can run none of them.
     pub missing_on: Option<usize>,
+    /// Whether that worker lacks their variables. Otherwise its configuration lacks the hooks.
+    pub lack_variables: bool,
 }
 
 impl Hooks {
     const SUCCEEDS: Option<Hook> = Some(Hook { takes: (1_000, 3_000), fails: 0 });
 
     /// All three, which succeed.
-    pub const ALL: Hooks =
-        Hooks { before_node: Self::SUCCEEDS, after_node: Self::SUCCEEDS, while_out: Self::SUCCEEDS, missing_on: None };
+    pub const ALL: Hooks = Hooks {
+        before_node: Self::SUCCEEDS,
+        after_node: Self::SUCCEEDS,
+        while_out: Self::SUCCEEDS,
+        missing_on: None,
+        lack_variables: false,
+    };
+
+    /// The hooks as the worker in this slot has them.
+    pub fn of_worker(self, slot: usize) -> Self {
+        if self.missing_on != Some(slot) {
+            return Self { lack_variables: false, ..self };
+        }
+        if self.lack_variables { self } else { Self::default() }
+    }
 }
 
 /// Adds an option that is named by a suffix of the request's strategy.
@@ -170,6 +188,7 @@ fn script(r: &mut Random) -> Script {
         signals: r.percent(50),
         parks: r.percent(20),
         fails: if r.percent(20) { 30 } else { 0 },
+        replaces: None,
         refused: match r.below(10) {
             0 | 1 => Refused::Reruns,
             2 => Refused::Percent(30),
@@ -188,11 +207,12 @@ fn hooks(r: &mut Random, s: &mut Scenario) {
         let fails = r.pick(&[0, 0, 0, 30, 70, 100]).expect("the list is not empty");
         if r.percent(percent_configured) { Some(Hook { takes, fails }) } else { None }
     };
-    s.hooks = Hooks { before_node: hook(80), after_node: hook(80), while_out: hook(50), missing_on: None };
+    s.hooks = Hooks { before_node: hook(80), after_node: hook(80), while_out: hook(50), ..Hooks::default() };
 
     // Some other worker must have the hooks and be allowed to update every node.
     if s.workers > 1 && s.on_a_node.is_none() && r.percent(30) {
         s.hooks.missing_on = Some(r.below(s.workers as u64) as usize);
+        s.hooks.lack_variables = Random::named(s.seed, "variables of hooks").percent(50);
     }
     s.steered = true;
 }

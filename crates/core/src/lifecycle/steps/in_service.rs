@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use super::end::{cancelled, failure_end};
 use super::pre_stop_checks::Obstacle;
 use super::select::{change, with_scarce_types_last};
-use super::stop::REPLACE_NODE;
 use super::{Halt, NodeContext, Proposal, record};
 use crate::domain::catch_up::Baseline;
 use crate::domain::cluster::MemberEntry;
@@ -60,7 +58,7 @@ impl NodeContext<'_> {
         }
         let Some(seen) = self.description() else { return self.no_description() };
         if seen.instance.state.is_gone() {
-            return self.fail_in_service(Code::INSTANCE_TERMINATED, REPLACE_NODE);
+            return self.fail_in_service(Code::INSTANCE_TERMINATED, &self.terminated_instance_remedy());
         }
 
         if let Some(next) = self.window_closed() {
@@ -169,11 +167,7 @@ impl NodeContext<'_> {
     /// The final event for a node that stays in service: the end of a cancelled update, or the node's outcome.
     pub(super) fn abandon_event(&self, code: Code, remedy: &str) -> Event {
         if let Some(cancel) = &self.state.cancelled {
-            return match &self.state.failure {
-                // The rollback was cancelled, so the update ends with its original failure.
-                Some(failure) => failure_end(self.state, self.observed, &failure.code, &failure.remedy, self.now),
-                None => cancelled(self.state, self.observed, cancel, self.now),
-            };
+            return self.unconfirmed_catch_up().unwrap_or_else(|| self.end_after_cancel(cancel));
         }
 
         let observed = safety::evidence(&self.cluster);

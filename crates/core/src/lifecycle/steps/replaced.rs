@@ -5,6 +5,7 @@
 
 use super::{NodeContext, Proposal, UpdateContext, record};
 use crate::domain::reason::{self, Code};
+use crate::domain::words::without_code;
 use crate::event::{NodeFailed, NodeResult, PlannedMember, Role};
 use crate::lifecycle::safety;
 
@@ -69,6 +70,22 @@ impl UpdateContext<'_> {
 }
 
 impl NodeContext<'_> {
+    /// The remedy for a terminated instance, at whose address nothing serves.
+    pub(super) fn terminated_instance_remedy(&self) -> String {
+        let Some(command) = self.started_command else {
+            return "the instance was terminated outside this update; replace this node before you stop any other, then \
+                    start a new update"
+                .to_owned();
+        };
+
+        // An instance that the command has launched may still be booting.
+        format!(
+            "the instance was terminated during {}; replace this node before you stop any other, and check that its \
+             new instance has the data volume mounted (findmnt, /etc/fstab); then start a new update",
+            without_code(command)
+        )
+    }
+
     /// Ends the update of a node that has been replaced. Its tag and its lowered priority are gone with its instance.
     pub(super) fn replaced(&self) -> Option<Proposal> {
         let member = self.state.member(&self.current.node)?;
@@ -76,11 +93,21 @@ impl NodeContext<'_> {
             return None;
         }
 
+        let found = match self.started_command {
+            Some(command) => format!(
+                "{} was terminated during {}, and a new instance serves at the address of {}; check that it has its \
+                 data volume mounted (findmnt, /etc/fstab), and only then",
+                member.instance,
+                without_code(command),
+                member.node
+            ),
+            None => format!("{};", describe_replaced(member)),
+        };
         Some(record(NodeFailed {
             node: self.node(),
             attempt: 1,
             code: reason::INSTANCE_TERMINATED.into(),
-            remedy: format!("{}; {}", describe_replaced(member), self.plan_again()),
+            remedy: format!("{found} {}", self.plan_again()),
             left_in: "running on another instance".into(),
             observed: safety::evidence(&self.cluster),
         }))

@@ -18,10 +18,6 @@ use crate::lifecycle::measurement::Measurement;
 use crate::lifecycle::observed::InstanceSeen;
 use crate::lifecycle::safety::{self, Blocker};
 
-/// The remedy for a terminated instance.
-pub(super) const REPLACE_NODE: &str = "the instance was terminated outside this update; replace this node before you \
-    stop any other, then start a new update";
-
 /// The remedy for an instance that is stuck in a state transition.
 pub(super) const STUCK_HOST: &str =
     "the instance's host appears to be stuck: open a case with AWS Support; the update then continues automatically";
@@ -212,7 +208,7 @@ impl NodeContext<'_> {
             node: self.node(),
             attempt: 1,
             code: reason::INSTANCE_TERMINATED.into(),
-            remedy: REPLACE_NODE.into(),
+            remedy: self.terminated_instance_remedy(),
             left_in: found,
             observed: self.ec2_evidence(seen),
         })

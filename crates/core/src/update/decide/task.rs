@@ -160,7 +160,7 @@ impl DecisionContext<'_> {
     }
 
     /// Whether the current run is repeated, with the same id, if its outcome is unknown.
-    pub(in crate::update) fn may_run_again(&self) -> bool {
+    fn may_run_again(&self) -> bool {
         if self.is_cancelled_or_rolling_back() {
             return false;
         }

@@ -7,6 +7,8 @@ use super::Folded;
 use crate::domain::catch_up::DataKept;
 use crate::domain::data_loss::{DataDoubt, DataLoss, Unreviewed};
 use crate::domain::ids::{NodeName, UpdateId};
+use crate::domain::reason;
+use crate::domain::reason::CATCH_UP_UNCONFIRMED;
 use crate::event::{Event, GateName, UpdatePlanned};
 use crate::lifecycle::state::State;
 use crate::update::Update;
@@ -19,6 +21,9 @@ pub(in crate::update) struct DataLosses {
     own: BTreeMap<NodeName, jiff::Timestamp>,
     /// The doubts of this update, until an operator approves at the gate `dataUnknown`.
     pub own_doubts: BTreeMap<NodeName, jiff::Timestamp>,
+    /// The nodes that lost their instance during this update's command. That command may have replaced it with one
+    /// that lacks the data volume, and would do the same to the other nodes. Only a later update reviews these doubts.
+    lost_instances: BTreeMap<NodeName, jiff::Timestamp>,
     is_on_hold: bool,
 }
 
@@ -33,6 +38,10 @@ impl DataLosses {
                 let findings = if e.data_kept.kept == DataKept::No { &mut self.own } else { &mut self.own_doubts };
                 findings.insert(e.node.clone(), folded.recorded.at);
             }
+            // The data is judged only with the catch-up.
+            Some(Event::NodeFailed(e)) if e.code == CATCH_UP_UNCONFIRMED && state.member(&e.node).is_some() => {
+                self.own_doubts.insert(e.node.clone(), folded.recorded.at);
+            }
             // An approval after the end is refused.
             Some(Event::ApprovalGranted(_)) if state.end.is_none() && state.broken.is_none() => {
                 self.own_doubts.retain(|node, _| state.data_unknown.iter().any(|(_, unknown)| unknown == node));
@@ -43,19 +52,29 @@ impl DataLosses {
         }
         self.is_on_hold = state.held();
     }
+
+    /// Folds an event that follows the start of the current node's command.
+    pub fn evolve_after_command(&mut self, folded: Folded<'_>) {
+        if let Some(Event::NodeFailed(failed)) = folded.event
+            && reason::is_instance_gone(&failed.code)
+        {
+            self.lost_instances.insert(failed.node.clone(), folded.recorded.at);
+        }
+    }
 }
 
 impl Update {
     /// The findings that bind the next update, with each node's latest loss and doubt. `id` is this update's id.
     pub fn unreviewed_data_losses(&self, id: UpdateId) -> Unreviewed {
-        let DataLosses { earlier, own, own_doubts, .. } = &self.data_losses;
+        let DataLosses { earlier, own, own_doubts, lost_instances, .. } = &self.data_losses;
         let Unreviewed { mut losses, mut doubts } = earlier.clone();
 
         losses.retain(|loss| !own.contains_key(&loss.node));
         losses.extend(own.iter().map(|(node, at)| DataLoss { node: node.clone(), update: id, at: *at }));
 
+        let own_doubts: BTreeMap<_, _> = own_doubts.iter().chain(lost_instances).collect();
         doubts.retain(|doubt| !own_doubts.contains_key(&doubt.node));
-        doubts.extend(own_doubts.iter().map(|(node, at)| DataDoubt { node: node.clone(), update: id, at: *at }));
+        doubts.extend(own_doubts.into_iter().map(|(node, at)| DataDoubt { node: node.clone(), update: id, at: *at }));
 
         Unreviewed { losses, doubts }
     }

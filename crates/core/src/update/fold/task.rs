@@ -8,9 +8,9 @@ use super::{Folded, IntentRecord, ends_a_node_update};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::reason;
 use crate::domain::time::Moment;
-use crate::event::{CommandTerms, DeclaredRestart, Event, Outcome, TaskEnded};
-use crate::update::LastRun;
+use crate::event::{CommandTerms, DeclaredRestart, Event, Operation, Outcome, Run, TaskEnded};
 use crate::update::features::scavenge::ScavengeState;
+use crate::update::{LastRun, Update};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::update) struct TaskState {
@@ -49,6 +49,15 @@ pub(in crate::update) struct PendingRestart {
     pub since: Moment,
     /// The process that `RestartAwaited` names.
     pub serving: Option<ProcessId>,
+}
+
+impl Update {
+    /// The request's command, if it may have run on the current node.
+    pub(in crate::update) fn started_command(&self) -> Option<&str> {
+        let Operation::Run(Run { command, .. }) = &self.spec.operation else { return None };
+        let may_be_running = self.task.run.as_ref().is_some_and(|run| run.ended.is_none() || run.is_rerun);
+        (self.task.may_have_run || may_be_running).then_some(command)
+    }
 }
 
 impl TaskState {

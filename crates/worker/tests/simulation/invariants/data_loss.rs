@@ -1,15 +1,35 @@
 //! The part of the `data` rule that spans updates: after a node has lost its data, or may have, no later update
-//! selects another voter, and no canary is elected, until an operator has reviewed that.
+//! selects another voter, and no canary is elected, until an operator has reviewed that. A node may have lost its data
+//! if its instance was terminated during a command.
 
 use uuid::Uuid;
 
 use super::canary::is_recovery;
+use super::runs::COMMAND;
 use super::{Checker, Entry, answered_by, is_follow_up, operation};
 use crate::policy::decides_failure;
 
 /// The event's verdict on the node's data: `yes`, `no` or `unknown`.
 fn data_kept(entry: &Entry) -> Option<&str> {
     entry.data["dataKept"]["kept"].as_str()
+}
+
+/// Whether the event ends a node's update because its instance is gone.
+fn reports_lost_instance(entry: &Entry) -> bool {
+    entry.kind == "NodeFailed" && matches!(entry.text("code"), "instanceTerminated" | "instanceForgotten")
+}
+
+/// Whether the event ends a node's update without a judgement of its data.
+fn is_unconfirmed(entry: &Entry) -> bool {
+    entry.kind == "NodeFailed" && entry.text("code") == "catchUpUnconfirmed"
+}
+
+/// Whether an update has given a reason to doubt a node's data.
+fn has_cause_for_doubt(history: &[Entry]) -> bool {
+    let is_command = operation(history) == "Command";
+    history
+        .iter()
+        .any(|e| data_kept(e) == Some("unknown") || is_unconfirmed(e) || (is_command && reports_lost_instance(e)))
 }
 
 impl Checker {
@@ -28,11 +48,21 @@ impl Checker {
                 Some("unknown") => self.unreviewed_doubts.push((update, n)),
                 _ => {}
             },
+            ("NodeFailed", Some(n)) if reports_lost_instance(entry) && self.has_run_its_command(n) => {
+                self.unreviewed_doubts.push((update, n));
+            }
+            ("NodeFailed", Some(n)) if is_unconfirmed(entry) => self.unreviewed_doubts.push((update, n)),
             ("ApprovalGranted", _) => self.review_by_approval(update, entry),
             ("UpdatePlanned", _) => self.review_by_waivers(update),
             ("RetryRequested", _) => self.review_by_retry(update, entry),
             _ => {}
         }
+    }
+
+    /// Whether a command has really begun on node `n` since its selection.
+    fn has_run_its_command(&self, n: usize) -> bool {
+        let Some(selected) = self.last_of(n, &["NodeSelected"]) else { return false };
+        self.runs.iter().any(|run| run.what == COMMAND && run.node == n && run.began >= selected.at)
     }
 
     /// An approval reviews the doubts of its update, if it responds to a gate that follows the latest doubt.
@@ -96,9 +126,12 @@ impl Checker {
                 Some(format!("{} is selected, and {} may have lost its data", self.names[n], self.names[*affected]))
             }
             ("UpdateParked", _) if entry.text("gate") == "dataLoss" => {
-                let kept = if entry.text("code") == "earlierDataUnknown" { "unknown" } else { "no" };
-                let other_updates = self.histories.iter().filter(|(id, _)| **id != update);
-                let has_cause = other_updates.flat_map(|(_, events)| events).any(|e| data_kept(e) == Some(kept));
+                let mut other_updates = self.histories.iter().filter(|(id, _)| **id != update);
+                let has_cause = if entry.text("code") == "earlierDataUnknown" {
+                    other_updates.any(|(_, events)| has_cause_for_doubt(events))
+                } else {
+                    other_updates.flat_map(|(_, events)| events).any(|e| data_kept(e) == Some("no"))
+                };
                 (!has_cause).then(|| "the update parks, although no node has lost its data".to_owned())
             }
             _ => None,

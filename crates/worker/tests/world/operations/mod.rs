@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::ClusterName;
+use esdb_rollout_core::domain::reason::Code;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::event::{Operation, Reason, Run, Spec};
 use esdb_rollout_core::ports::{Expected, NewEvent};
@@ -137,8 +138,7 @@ impl Shell {
 
     /// Starts a worker that is configured with a subset of the hooks `drain`, `refill` and `alarm`.
     fn worker(self: &Arc<Self>, rig: &Rig, number: u128, hooks: &'static [&'static str]) -> Process {
-        let (task, stop) = rig.spawn_with(rig.worker(number), Arc::new(Configuration { shell: self.clone(), hooks }));
-        Process { task, stop }
+        Configuration { shell: self.clone(), hooks, refused: None }.worker(rig, number)
     }
 }
 
@@ -146,11 +146,24 @@ impl Shell {
 struct Configuration {
     shell: Arc<Shell>,
     hooks: &'static [&'static str],
+    /// The command whose variable this worker lacks.
+    refused: Option<&'static str>,
+}
+
+impl Configuration {
+    fn worker(self, rig: &Rig, number: u128) -> Process {
+        let (task, stop) = rig.spawn_with(rig.worker(number), Arc::new(self));
+        Process { task, stop }
+    }
 }
 
 #[async_trait]
 impl Commands for Configuration {
     fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
+        if self.refused == Some(&run.command) {
+            let found = format!("`{}` cannot run: the variable TOKEN is empty or not set", run.command);
+            return Err(Reason::of(Code::COMMAND_REFUSED, found, "a value", "set it"));
+        }
         Ok(if run.command == "patch" { self.shell.terms } else { without_restart(TIMEOUT) })
     }
 
@@ -178,7 +191,10 @@ impl Commands for Configuration {
             "refill" => _ = shell.drained.lock().unwrap().remove(job.node.as_str()),
             "patch" => {
                 let n = shell.world.with(|w| (0..w.node_count()).find(|n| *w.instance_of(*n) == job.instance));
-                return (shell.script)(&shell.world, n.unwrap());
+                // The instance may have been replaced meanwhile.
+                if let Some(n) = n {
+                    return (shell.script)(&shell.world, n);
+                }
             }
             _ => {}
         }

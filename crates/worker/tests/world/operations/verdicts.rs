@@ -4,17 +4,22 @@ use std::sync::{Arc, Mutex};
 
 use esdb_rollout_core::domain::availability::{ClusterPoll, PolledNode};
 use esdb_rollout_core::domain::cluster::{NodeState, View};
-use esdb_rollout_core::domain::ids::{Address, InstanceId};
+use esdb_rollout_core::domain::ids::{Address, InstanceId, UpdateId};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::domain::membership::Gossip;
-use esdb_rollout_core::event::{CancelRequested, PauseRequested, ResumeRequested, RetryRequested, RollbackRequested};
+use esdb_rollout_core::event::{
+    CancelRequested, PauseRequested, ResumeRequested, RetryRequested, RollbackRequested, UpdateRequested,
+};
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
-use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError};
+use esdb_rollout_core::ports::{ClusterAdmin, Expected, Fleet, FleetError, NodeError};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use esdb_rollout_sim::world::Shape;
+use esdb_rollout_views::final_incident::{FinalIncident, Findings};
 use esdb_rollout_views::status::Status;
+use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use serde_json::json;
 use tokio::time::sleep;
+use uuid::Uuid;
 
 use super::lasting_faults::{NEW, OLD, ended_within_minutes, last_follower, sized, start, terminate, types};
 use super::{REPLICA, RUN_TIME, Shell, assert_contains, seconds};
@@ -260,6 +265,63 @@ async fn an_update_does_not_wait_for_an_instance_that_ec2_has_forgotten() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_instance_that_is_terminated_during_a_command_leaves_a_doubt_about_its_data() {
+    const VOTER: usize = 0;
+
+    for (is_replaced, crashes) in [(true, false), (true, true), (false, true)] {
+        let (rig, outside) = Outside::around(Rig::new(quick_world(775)));
+        super::start(&rig, &super::patch()).await;
+        let shell = Shell::with(&rig, super::with_restart(super::TIMEOUT), |world, n| {
+            world.with(|w| w.kill(n));
+            Default::default()
+        });
+        let mut worker = shell.worker(&rig, 0, &[]);
+
+        shell.until("patch", 2).await;
+        assert_eq!(shell.runs("patch")[1].node.as_str(), "esdb-1");
+        if is_replaced {
+            outside.replace(VOTER, OldInstance::StillListed);
+        } else {
+            rig.world.with(|w| terminate(w, VOTER));
+        }
+        if crashes {
+            drop(worker);
+            worker = shell.worker(&rig, 1, &[]);
+        }
+
+        let stream = ended_within_minutes(&rig, 5).await;
+        let failure = stream.expect_failed();
+        let advice = if is_replaced { "a new instance serves" } else { "replace this node" };
+        assert_eq!(failure.code, "instanceTerminated");
+        assert_contains(&failure.remedy, &["terminated during patch", advice, "volume"]);
+        assert_eq!(shell.runs("patch").len(), 2, "{stream}");
+        assert!(!stream.lines().contains("run again"), "{stream}");
+
+        if !is_replaced {
+            outside.replace(VOTER, OldInstance::StillListed);
+        }
+        sleep(seconds(400)).await;
+        let next = Rig { update: UpdateId(Uuid::from_u128(2)), ..rig.share() };
+        next.append(UpdateRequested { nodes: Some(vec!["esdb-3".into()]), ..request(NEW) }.into(), 7).await;
+        sleep(seconds(600)).await;
+
+        let stream = next.read().await;
+        assert_eq!(super::park_code(&stream), Some("earlierDataUnknown"), "{stream}");
+        let answers = stream.state().parked_at.unwrap();
+        super::append(
+            &next,
+            next.update.stream().as_str(),
+            Expected::after(stream.state().last_revision()),
+            "RetryRequested",
+            json!({ "answers": answers }),
+        )
+        .await;
+        ended_within_minutes(&next, 10).await.assert_completed();
+        drop(worker);
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_node_waits_for_the_command_of_a_terminated_instance() {
     let rig = Rig::new(quick_world(775));
     super::start(&rig, &super::patch()).await;
@@ -329,4 +391,64 @@ async fn a_dead_voter_is_a_member_while_another_voter_is_unreachable() {
     let reasons = json!(stream.expect_rejected().reasons);
     assert_contains(reasons, &["dead voter at 10.0.1.98:2113, which is a member"]);
     assert_eq!(truth.stops(), [0; 4], "{stream}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+async fn a_cancel_ends_the_park_of_a_catch_up_that_an_unreachable_leader_cannot_confirm() {
+    for replicas in [1, 0] {
+        let (rig, outside) = Outside::around(sized(3, replicas, quick_world(779)));
+        let (shell, _worker) = start(&rig, json!({})).await;
+        rig.until("InstanceStopped", 1).await;
+        outside.cut_route_to(rig.world.with(|w| w.leader()).unwrap());
+        let node = rig.read_after("UpdateParked").await.state().current.clone().unwrap().node;
+
+        rig.append(CancelRequested::default().into(), 2).await;
+        let stream = ended_within_minutes(&rig, 2).await;
+        assert_contains(&stream.expect_failed().remedy, &[node.as_str(), "catch-up is unconfirmed"]);
+        assert_eq!(stream.update().unreviewed_data_losses(rig.update).doubts[0].node, node);
+        assert_eq!(shell.runs("refill").len(), 1, "{stream}");
+        assert!(rig.world.with(|w| (0..w.node_count()).all(|n| w.described(n).fence().is_none())), "{stream}");
+        rig.world.stop();
+    }
+}
+
+#[test]
+fn a_former_voter_is_not_called_down_while_a_member_catches_up() {
+    use NodeState::*;
+    for (third, is_former) in [(Follower, true), (CatchingUp, true), (Unknown, false)] {
+        let mut poll = ClusterPoll { voters: Some(3), ..ClusterPoll::default() };
+        for (n, state) in [Some(Leader), Some(Follower), Some(third), None].into_iter().enumerate() {
+            let silent = PolledNode::silent(Address::new(format!("10.0.1.{n}"), 2113));
+            poll.nodes.push(PolledNode { state, is_voter: Some(true), by_peers: Some(state.is_some()), ..silent });
+        }
+
+        let status = Status::of(&"prod".into(), Some(&poll), &Default::default(), jiff::Timestamp::UNIX_EPOCH);
+        assert_eq!(status.alerts().all(|alert| alert.code != "voterDown"), is_former, "{third}: {status:?}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_incident_of_a_node_without_a_name_is_resolved_by_its_replacement() {
+    let findings = |rig: &Rig, stream: &Snapshot| {
+        let status = UpdateStatus::in_history(rig.update, stream, &LiveObservations::default(), rig.clock.wall());
+        Findings::of(stream, &status)
+    };
+    let first_node = |target| UpdateRequested { nodes: Some(vec!["esdb-1".into()]), ..request(target) };
+
+    let rig = Rig::new(quick_world(778));
+    rig.world.with(|w| terminate(w, REPLICA));
+    rig.append(first_node(NEW).into(), 1).await;
+    let (_worker, _stop) = rig.spawn(0);
+    let stream = ended_within_minutes(&rig, 10).await;
+    let incident = FinalIncident::of(&findings(&rig, &stream), |_| rig.update.0).unwrap_or_else(|| panic!("{stream}"));
+    assert_eq!(Vec::from_iter(incident.subjects()), ["10.0.1.4:2113"]);
+    assert_eq!(incident.after(&findings(&rig, &stream)).as_ref(), Some(&incident));
+
+    rig.world.with(|w| w.replace_instance(REPLICA));
+    sleep(seconds(60)).await;
+    let next = Rig { update: UpdateId(Uuid::from_u128(7)), ..rig.share() };
+    next.append(first_node(OLD).into(), 7).await;
+    let stream = ended_within_minutes(&next, 10).await.assert_completed();
+    assert_eq!(incident.after(&findings(&next, &stream)), None);
 }

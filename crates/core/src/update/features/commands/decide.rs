@@ -47,7 +47,7 @@ impl DecisionContext<'_> {
             EffectStatus::OtherProcess => match self.terms(run) {
                 Some(terms) => match self.orphaned_command_exited(run.announced, duration(terms.timeout_seconds)) {
                     Ok(at) => return Ok(at),
-                    Err(until) => self.await_orphaned_command(name, node, run, until),
+                    Err(until) => self.await_orphaned_command(name, node, until),
                 },
                 None => self.await_command_terms(name, node),
             },
@@ -62,12 +62,11 @@ impl DecisionContext<'_> {
         self.during_task(self.waiting(None, Code::TASK_RUNS, detail, true))
     }
 
-    fn await_orphaned_command(&self, name: &str, node: &NodeName, run: &TaskRun, until: jiff::Timestamp) -> Decision {
+    /// This promises no rerun, because it is recorded before EC2 has shown whether the instance still exists.
+    fn await_orphaned_command(&self, name: &str, node: &NodeName, until: jiff::Timestamp) -> Decision {
         let until = until.strftime("%H:%M:%S");
-        let runs_again = run.ended.is_none() && self.may_run_again();
-        let again = if runs_again { "; it is then run again with the same id" } else { "" };
         self.await_command_exit(format!(
-            "a previous worker may have started {name} on {node}, and it may run until {until} UTC{again}"
+            "a previous worker may have started {name} on {node}, and it may run until {until} UTC"
         ))
     }
 
