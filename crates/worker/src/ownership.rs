@@ -1,118 +1,151 @@
 //! Checks that an update belongs to this process's cluster, and not to the original of a restored copy. That precedes a
 //! takeover, and a command of `apply` to an update that it does not run.
 //!
-//! A takeover may be needed to start a stopped node. So it waits five seconds at most, and proceeds if the owner is
-//! unknown, unless an earlier check has found another cluster.
+//! A takeover may be needed to start a stopped node, so it waits five seconds at most. The check continues in the
+//! background until it succeeds, and the aggregate decides what the lease holder may do meanwhile.
 
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use crate::domain::cluster::NodeState;
-use crate::domain::ids::{Address, ClusterName, InstanceId, UpdateId};
+use crate::domain::ids::{Address, InstanceId, UpdateId};
 use crate::domain::membership::Membership;
-use crate::domain::time::Moment;
-use crate::event::UpdatePlanned;
-use crate::lease::Owner;
+use crate::domain::owner::{OwnMembers, Owner};
 use crate::lifecycle::state::State;
-use crate::ports::Clock;
 use crate::survey::{first_gossip, read_membership, survey_instances};
 use crate::{ClusterHandle, WorkerError};
 
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the caller waits for the first result.
+const FIRST_RESULT_WAIT: Duration = Duration::from_secs(5);
 
-/// How long the result of a check counts.
-const VALID_FOR: Duration = Duration::from_secs(60);
+/// A check that hangs is started again after this time, which exceeds the timeouts of its calls.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 
-#[derive(Default)]
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 pub(crate) struct Ownership {
-    checked_at: Option<Moment>,
-    /// The message for an operator, if the update belongs to another cluster.
-    other_cluster: Option<String>,
+    owner: Owner,
+    /// `None` until the check has started.
+    results: Option<watch::Receiver<Owner>>,
+    /// At most one task. The set aborts it when it is dropped.
+    checker: JoinSet<()>,
+}
+
+impl Default for Ownership {
+    fn default() -> Self {
+        let owner = Owner::Unknown("the nodes or EC2 have not responded yet".into());
+        Self { owner, results: None, checker: JoinSet::new() }
+    }
 }
 
 impl Ownership {
-    /// The error, if the update is known to belong to another cluster.
-    pub fn error(&self) -> Option<WorkerError> {
-        self.other_cluster.clone().map(WorkerError::OtherCluster)
+    /// The result, as of the last [`Self::check`].
+    pub fn owner(&self) -> &Owner {
+        &self.owner
     }
 
-    /// Checks whose update this is, unless that is known or it has no plan. Returns whether it has made a check, which
-    /// takes time.
-    pub async fn check(&mut self, update: UpdateId, state: &State, cluster: &ClusterHandle, clock: &dyn Clock) -> bool {
-        let Some(request) = &state.request else { return false };
+    /// Notes that this process plans the update, from its own cluster's instances.
+    pub fn confirm(&mut self) {
+        self.owner = Owner::ThisCluster;
+    }
+
+    /// The error, if the update belongs to another cluster, and cannot be ended here either.
+    pub fn error(&self, update: UpdateId, state: &State) -> Option<WorkerError> {
+        let Owner::AnotherCluster(other) = &self.owner else { return None };
+        if other.is_stopped && state.cancelled.is_some() {
+            return None;
+        }
+
+        let remedy = other.remedy(update, &state.request.as_ref()?.cluster);
+        Some(WorkerError::OtherCluster(format!("{}; {remedy}", other.found(update))))
+    }
+
+    /// Takes the latest result of the check, and starts that if the update has a plan. Returns whether it has waited for
+    /// the first result.
+    pub async fn check(&mut self, state: &State, cluster: &ClusterHandle) -> bool {
         let Some(plan) = &state.plan else { return false };
-        if self.checked_at.is_some_and(|at| clock.now().since(at) < VALID_FOR) {
+        if self.owner == Owner::ThisCluster {
+            return false;
+        }
+        if let Some(results) = &self.results {
+            self.owner = results.borrow().clone();
             return false;
         }
 
-        let planned = planned_instances(plan);
-        match timeout(CHECK_TIMEOUT, Box::pin(owner(cluster, &planned))).await {
-            Ok(Ok(Owner::ThisCluster)) => self.other_cluster = None,
-            Ok(Ok(Owner::AnotherCluster(own))) => {
-                self.other_cluster = Some(describe(update, &request.cluster, &planned, &own));
-            }
-            Ok(Ok(Owner::Unknown)) => tracing::info!("too few members respond to tell whose update this is"),
-            Ok(Err(error)) => tracing::info!(error, "cannot check that the update belongs to this cluster"),
-            Err(_) => tracing::info!("the check that the update belongs to this cluster has timed out"),
+        let planned = plan.members.iter().map(|member| member.instance.clone()).filter(InstanceId::is_known).collect();
+        let (sender, mut results) = watch::channel(self.owner.clone());
+        self.checker.spawn(check_until_confirmed(cluster.clone(), planned, sender));
+        if timeout(FIRST_RESULT_WAIT, results.changed()).await.is_err() {
+            tracing::info!("the check that the update belongs to this cluster has no result yet");
         }
-        self.checked_at = Some(clock.now());
+
+        self.owner = results.borrow().clone();
+        self.results = Some(results);
         true
     }
 }
 
-fn planned_instances(plan: &UpdatePlanned) -> Vec<InstanceId> {
-    plan.members.iter().map(|member| member.instance.clone()).filter(InstanceId::is_known).collect()
+async fn check_until_confirmed(cluster: ClusterHandle, planned: Vec<InstanceId>, results: watch::Sender<Owner>) {
+    loop {
+        let checked = timeout(CHECK_TIMEOUT, Box::pin(owner(&cluster, &planned))).await;
+        let owner = checked.unwrap_or_else(|_| Owner::Unknown("the nodes or EC2 do not respond".into()));
+        if owner == Owner::ThisCluster {
+            results.send_replace(owner);
+            return;
+        }
+
+        // An error does not refute the earlier finding of another cluster.
+        let is_another = matches!(*results.borrow(), Owner::AnotherCluster(_));
+        if !is_another || matches!(owner, Owner::AnotherCluster(_)) {
+            results.send_replace(owner);
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
 }
 
-fn describe(update: UpdateId, cluster: &ClusterName, planned: &[InstanceId], own: &[InstanceId]) -> String {
-    let list = |ids: &[InstanceId]| ids.iter().map(InstanceId::as_str).collect::<Vec<_>>().join(", ");
-    format!(
-        "update {update} belongs to another cluster: it changes {}, but the configured seeds lead to {}; if this is a \
-         restored copy, rename the cluster {cluster} in its configuration; to keep the name, see \
-         docs/how-to/back-up.md",
-        list(planned),
-        list(own)
-    )
-}
-
-async fn owner(cluster: &ClusterHandle, planned: &[InstanceId]) -> Result<Owner, String> {
+async fn owner(cluster: &ClusterHandle, planned: &[InstanceId]) -> Owner {
     // One member usually settles it, without the wait for a node that is down.
-    let first = instance_of_first_seed(cluster).await?;
-    if first.iter().any(|instance| planned.contains(instance)) {
-        return Ok(Owner::ThisCluster);
+    let own = match first_seed(cluster).await {
+        Ok(seed) if seed.shares_an_instance(planned) => return Owner::ThisCluster,
+        Ok(_) => responding_members(cluster).await,
+        Err(problem) => OwnMembers { problem: Some(problem), ..OwnMembers::default() },
+    };
+    if own.shares_an_instance(planned) {
+        return Owner::ThisCluster;
     }
 
+    match cluster.fleet.describe(planned).await {
+        Ok(described) => Owner::without_a_shared_instance(own, &described),
+        Err(error) => Owner::Unknown(error.to_string()),
+    }
+}
+
+/// The first seed that responds.
+async fn first_seed(cluster: &ClusterHandle) -> Result<OwnMembers, String> {
+    let (seed, gossip) = first_gossip(&*cluster.admin, &cluster.seeds).await?;
+    let Some(address) = gossip.view.own().map(|own| own.address.clone()) else { return Ok(OwnMembers::default()) };
+
+    let mut membership = Membership::default();
+    membership.add_seed(seed, gossip);
+    Ok(find_instances(cluster, &membership, vec![&address]).await)
+}
+
+async fn responding_members(cluster: &ClusterHandle) -> OwnMembers {
     let (membership, unresponsive) = read_membership(&*cluster.admin, &cluster.seeds).await;
     let responding = Vec::from_iter(membership.members().filter(|member| !unresponsive.contains_key(&member.address)));
     let has_leader = responding.iter().any(|member| member.state == NodeState::Leader);
     let addresses = responding.iter().map(|member| &member.address).collect();
-    let own = instances_of(cluster, &membership, addresses).await?;
-
-    let described = cluster.fleet.describe(planned).await.map_err(|error| error.to_string())?;
-    Ok(Owner::of(own, has_leader, &described))
+    OwnMembers { has_leader, ..find_instances(cluster, &membership, addresses).await }
 }
 
-/// The instance of the first seed that responds.
-async fn instance_of_first_seed(cluster: &ClusterHandle) -> Result<Vec<InstanceId>, String> {
-    let (seed, gossip) = first_gossip(&*cluster.admin, &cluster.seeds).await?;
-    let address = gossip.view.own().ok_or_else(|| format!("{seed} does not list itself"))?.address.clone();
-
-    let mut membership = Membership::default();
-    membership.add_seed(seed, gossip);
-    instances_of(cluster, &membership, vec![&address]).await
-}
-
-/// The members' instances, if each has exactly one.
-async fn instances_of(
-    cluster: &ClusterHandle,
-    membership: &Membership,
-    members: Vec<&Address>,
-) -> Result<Vec<InstanceId>, String> {
+async fn find_instances(cluster: &ClusterHandle, membership: &Membership, members: Vec<&Address>) -> OwnMembers {
     let survey = survey_instances(cluster, membership, members).await;
-    let problem = survey.reasons.iter().map(|reason| &reason.found).chain(&survey.missing).next();
-    match problem {
-        Some(problem) => Err(problem.clone()),
-        None => Ok(survey.members.values().map(|member| member.instance.id.clone()).collect()),
+    OwnMembers {
+        instances: survey.members.values().map(|member| member.instance.id.clone()).collect(),
+        problem: survey.reasons.iter().map(|reason| &reason.found).chain(&survey.missing).next().cloned(),
+        has_leader: false,
     }
 }

@@ -6,12 +6,10 @@
 #![deny(clippy::wildcard_enum_match_arm)]
 
 mod incarnations;
-mod other_cluster;
 
 use std::time::Duration;
 
 pub use incarnations::Elders;
-pub use other_cluster::Owner;
 
 use crate::domain::ids::{Incarnation, Revision};
 use crate::domain::time::Moment;

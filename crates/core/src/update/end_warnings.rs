@@ -30,6 +30,16 @@ impl Update {
             );
             self.warnings.push(Warning::new(Code::DATA_UNKNOWN, node.clone(), message));
         }
+        if let Some(node) = &self.capacity.node {
+            let results = self.capacity.requests.iter().filter_map(|request| request.result.as_ref());
+            for id in results.filter_map(|(_, reserved)| reserved.reservation_id.as_ref()) {
+                let message = self.state.with_region(&format!(
+                    "the capacity reservation {id} for {node} may be billed until it expires; to cancel it: `aws ec2 \
+                     cancel-capacity-reservation --capacity-reservation-id {id}`"
+                ));
+                self.warnings.push(Warning::new(Code::CAPACITY_NOT_RELEASED, node.clone(), message));
+            }
+        }
         if let Some((node, original)) = changed_priority {
             let message = format!(
                 "the priority of {node} was not restored; if the node responds again without a restart, set it as an \

@@ -11,6 +11,7 @@ use super::{
     ReservationWatch, ScavengePoll, Update, WorkloadWatch,
 };
 use crate::domain::ids::Revision;
+use crate::domain::owner::Owner;
 use crate::domain::time::Moment;
 use crate::event::{AdoptedGroup, CommandTerms, Hook, Reason, Run};
 use crate::lifecycle::action::CallOutcome;
@@ -35,10 +36,12 @@ pub struct Inputs<'a> {
     pub credentials_rejected_since: Option<Moment>,
     /// Whether the nodes use TLS, for URLs in recorded advice.
     pub nodes_use_tls: bool,
+    /// The cluster that the update belongs to.
+    pub owner: &'a Owner,
 }
 
 impl<'a> Inputs<'a> {
-    /// Creates inputs that have no survey.
+    /// Creates inputs that have no survey, for an update of this cluster.
     pub fn new(observed: Observed<'a>, signals: &'a Signals) -> Self {
         Self {
             observed,
@@ -49,6 +52,7 @@ impl<'a> Inputs<'a> {
             store_outage: None,
             credentials_rejected_since: None,
             nodes_use_tls: false,
+            owner: &Owner::ThisCluster,
         }
     }
 }
@@ -146,8 +150,10 @@ pub struct WorkerSetup {
     pub spec: ResolvedSpec,
     /// The terms of the requested command, or why this worker cannot run it. `None` for other operations.
     pub command: Option<Result<CommandTerms, Reason>>,
-    /// Each configured hook, and its time limit.
+    /// Each configured hook that this worker can run, and its time limit.
     pub hooks: BTreeMap<Hook, (Run, Duration)>,
+    /// Each configured hook that it cannot run, and why. Such a hook is required, and counts as missing.
+    pub refused_hooks: BTreeMap<Hook, (Run, Reason)>,
     /// Identifies the machine that this worker runs on.
     pub machine: String,
 }

@@ -9,7 +9,7 @@ use crate::advice::account::UpdateStatus;
 use crate::advice::cluster::Status;
 use crate::advice::final_alerts::final_alerts;
 use crate::domain::auto_scaling::REPLACING_PROCESSES;
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{Address, NodeName};
 use crate::domain::reason::DATA_LOST;
 use crate::event::{Event, NodeResult, Role, UpdatePlanned};
 use crate::lifecycle::state::{End, Recorded};
@@ -27,6 +27,8 @@ pub struct Findings {
     pub alert_key: Option<&'static str>,
     down: BTreeSet<NodeName>,
     serving: BTreeSet<NodeName>,
+    /// The address of each planned node.
+    addresses: BTreeMap<NodeName, Address>,
     /// The processes that it resumed, or found active.
     active: Processes,
     adopted: BTreeSet<String>,
@@ -42,7 +44,9 @@ impl Findings {
             Some(_) => node.clone(),
             None => UNIDENTIFIED_VOTER.into(),
         };
+        let members = history.state().plan.iter().flat_map(|plan| &plan.members);
         let mut findings = Self {
+            addresses: members.map(|member| (member.node.clone(), member.address.clone())).collect(),
             alert_key: final_alerts(history, account).into_iter().find(|(_, applies)| *applies).map(|(key, _)| key),
             down: down.map(known).collect(),
             serving: serving(history, &account.status),
@@ -83,6 +87,10 @@ impl Findings {
         self.serving.contains(node) && !self.down.contains(node)
     }
 
+    fn serves_at(&self, address: &Address) -> bool {
+        self.addresses.iter().any(|(node, planned)| planned == address && self.serves(node))
+    }
+
     /// Whether each planned voter serves, and none has turned out to be a replica.
     fn has_every_voter(&self, history: &History, status: &Status) -> bool {
         let is_replica = |node: &NodeName| status.members.iter().any(|member| member.name == *node && !member.voter);
@@ -110,6 +118,10 @@ fn serving(history: &History, status: &Status) -> BTreeSet<NodeName> {
 pub struct FinalIncident {
     pub id: Uuid,
     down: BTreeSet<NodeName>,
+    /// Where those nodes were. A replacement can have another name, and a node without an instance is named by its
+    /// address.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    addresses: BTreeMap<NodeName, Address>,
     suspended: Processes,
 }
 
@@ -121,7 +133,10 @@ impl FinalIncident {
         if key == DATA_LOST || findings.has_lost_data {
             return None;
         }
-        Some(Self { id: id(key), down: findings.down.clone(), suspended: findings.left_suspended.clone() })
+
+        let mut addresses = findings.addresses.clone();
+        addresses.retain(|node, _| findings.down.contains(node));
+        Some(Self { id: id(key), down: findings.down.clone(), addresses, suspended: findings.left_suspended.clone() })
     }
 
     /// What a later update leaves of this incident. `None` if it is resolved.
@@ -139,7 +154,10 @@ impl FinalIncident {
             rest.suspended.retain(|group, _| !later.adopted.contains(group));
         }
 
-        let is_resolved = rest.suspended.is_empty() && rest.down.iter().all(|node| later.serves(node));
+        let is_back = |node: &NodeName| {
+            later.serves(node) || self.addresses.get(node).is_some_and(|address| later.serves_at(address))
+        };
+        let is_resolved = rest.suspended.is_empty() && rest.down.iter().all(is_back);
         if is_resolved { None } else { Some(rest) }
     }
 

@@ -7,6 +7,7 @@ use crate::domain::availability::{Availability, ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
+use crate::domain::reason::CLUSTER_DIFFERS;
 use crate::domain::verdict::MemberVerdict;
 use crate::event::{PlannedMember, Role};
 use crate::recorded::current_node::down_since;
@@ -98,6 +99,12 @@ pub(crate) fn expected_voters(poll: Option<&ClusterPoll>, history: &History) -> 
 
 /// The members, by name. Without a poll, they are the members of an unfinished update, and none is known to be up.
 pub(crate) fn of(poll: Option<&ClusterPoll>, history: &History) -> Vec<Member> {
+    // The nodes of another cluster are not down, and nobody must be advised to start them.
+    let state = history.state();
+    if state.end.is_none() && state.parked.as_ref().is_some_and(|parked| parked.code == CLUSTER_DIFFERS) {
+        return of(poll, &History::default());
+    }
+
     let sources = Sources {
         poll,
         history,
@@ -200,7 +207,11 @@ impl Sources<'_> {
 
     /// If all expected voters are alive, a dead voter is a former one, unless an update is still waiting for it.
     fn remove_former_voters(&self, members: &mut Vec<Member>) {
-        let is_alive = |m: &Member| m.serves || (self.has_a_response && m.availability == Availability::Unreachable);
+        let is_alive = |member: &Member| {
+            let has_joined =
+                member.serves || matches!(member.state, Some(NodeState::PreReplica | NodeState::CatchingUp));
+            has_joined || (self.has_a_response && member.availability == Availability::Unreachable)
+        };
         let voters_alive = members.iter().filter(|member| member.voter && is_alive(member)).count();
         if self.expected_voters != Some(voters_alive) {
             return;

@@ -4,7 +4,7 @@
 //! The expiry rules are in [`crate::lease`].
 //!
 //! A holder that may not start its node offers the lease, and keeps retrying. A process that has made an offer takes no
-//! other for that node.
+//! other for that node. One that could not confirm that the update is its cluster's takes none until it can.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::{Driver, NextIteration, READ_INTERVAL};
 use crate::discovery::admission_poll_interval;
 use crate::domain::ids::{Incarnation, NodeName, Revision};
+use crate::domain::owner::Owner;
 use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::event::{AssignedBecause, NodeOutcome, WorkerAssigned};
@@ -39,6 +40,8 @@ pub(super) struct LeaseState {
     took_over: Option<(Revision, Moment)>,
     /// The node that made this worker offer the update for handover, and that node's result at the time.
     offered: Option<(NodeName, Option<NodeOutcome>)>,
+    /// Whether this worker has offered the update because it could handle no node.
+    has_offered_all: bool,
 }
 
 impl LeaseState {
@@ -151,15 +154,20 @@ impl Driver {
         self.record(assigned).await
     }
 
-    /// Takes the lease from another worker, unless the update belongs to another cluster.
+    /// Takes the lease from another worker, unless the update belongs to another cluster that runs. If that is stopped,
+    /// a standing worker takes the lease in order to record why the update waits, and to end it after a cancellation.
     async fn take_over(&mut self, reason: AssignedBecause) -> NextIteration {
-        if self.ownership.check(self.update, self.aggregate.state(), &self.handle, &*self.worker.clock).await {
+        if self.ownership.check(self.aggregate.state(), &self.handle).await {
             // The holder may have resumed during the check, so read its heartbeat again.
             self.lease.read_at = None;
             return NextIteration::Again;
         }
-        if let Some(error) = self.ownership.error() {
-            let is_standing = matches!(self.shared.scope, Scope::Clusters(_));
+        let is_standing = matches!(self.shared.scope, Scope::Clusters(_));
+        let is_stopped = matches!(self.ownership.owner(), Owner::AnotherCluster(other) if other.is_stopped);
+        if is_standing && is_stopped {
+            return self.acquire_lease(reason).await;
+        }
+        if let Some(error) = self.ownership.error(self.update, self.aggregate.state()) {
             if is_standing && self.wait_log.is_new_code(reason::CLUSTER_DIFFERS) {
                 tracing::error!(%error, "not taking over the update");
             }
@@ -171,6 +179,7 @@ impl Driver {
     /// Offers the update for handover while there is a `node` that requires another worker, or if all do.
     pub(super) fn offer_lease(&mut self, node: Option<NodeName>, all_nodes: bool) {
         self.shared.slots.offer(self.update, self.worker.writer.incarnation, all_nodes || node.is_some());
+        self.lease.has_offered_all |= all_nodes;
         if let Some(node) = node {
             let outcome = self.aggregate.state().results.get(&node).cloned();
             self.lease.offered = Some((node, outcome));
@@ -186,6 +195,11 @@ impl Driver {
             return NextIteration::Sleep(READ_INTERVAL - elapsed);
         }
         self.lease.read_at = Some(now);
+
+        // The check is running, so this does not wait.
+        if self.lease.has_offered_all {
+            self.ownership.check(self.aggregate.state(), &self.handle).await;
+        }
 
         let HeartbeatStatus { beats, predecessors, first_written, .. } = self.shared.beats.borrow().clone();
         match self.worker.log.read_last(&holder.worker.stream()).await {
@@ -225,6 +239,9 @@ impl Driver {
     /// Whether this worker can continue the update, and the holder offers it in its `last` heartbeat.
     fn accepts_handover(&self, holder: &Holder, last: Option<&StoredEvent>) -> bool {
         if self.lease.needs_another_worker(self.aggregate.state()) || self.handle.fleet.account().mismatch().is_some() {
+            return false;
+        }
+        if self.lease.has_offered_all && *self.ownership.owner() != Owner::ThisCluster {
             return false;
         }
 

@@ -172,7 +172,7 @@ impl Driver {
         if !matches!(self.shared.scope, Scope::Update { .. }) {
             return None;
         }
-        if let Some(error) = self.ownership.error() {
+        if let Some(error) = self.ownership.error(self.update, self.aggregate.state()) {
             return Some(error);
         }
         let cause = self.store_health.lasting_refusal(self.now())?;
@@ -236,6 +236,12 @@ impl Driver {
         }
         if !self.holds_lease() {
             return self.stand_by().await;
+        }
+
+        if self.aggregate.state().plan.is_none() {
+            self.ownership.confirm();
+        } else if self.ownership.check(self.aggregate.state(), &self.handle).await {
+            return NextIteration::Again;
         }
 
         if self.aggregate.state().plan.is_some() {
@@ -333,7 +339,7 @@ impl Driver {
                 Decision::Observe(query) if queries < MAX_QUERIES => self.query(query).await,
                 decision => {
                     self.poll(&directive.polls);
-                    self.offer_lease(directive.needs_another_worker, directive.is_in_wrong_account);
+                    self.offer_lease(directive.needs_another_worker, directive.can_handle_no_node);
                     return decision;
                 }
             }
@@ -349,6 +355,7 @@ impl Driver {
         inputs.store_outage = self.shared.beats.borrow().outage.filter(|(_, to)| *to > self.started);
         inputs.credentials_rejected_since = self.observations.credentials_rejected_since;
         inputs.nodes_use_tls = self.handle.admin.uses_tls();
+        inputs.owner = self.ownership.owner();
         inputs
     }
 

@@ -374,8 +374,8 @@ impl<'a> Session<'a> {
     /// Checks that the update belongs to this cluster. Returns whether to decide again.
     async fn check_ownership(&mut self) -> bool {
         let Some(runner) = &self.runner else { return false };
-        let has_checked = self.ownership.check(self.update, self.history.state(), runner.handle, self.clock).await;
-        match self.ownership.error() {
+        let has_checked = self.ownership.check(self.history.state(), runner.handle).await;
+        match self.ownership.error(self.update, self.history.state()) {
             Some(error) => {
                 self.end_worker(Some(error));
                 true

@@ -81,6 +81,24 @@ fn an_update_parks_until_a_leader_outside_the_plan_has_resigned() {
     assert!(positions.is_sorted(), "{}", played.trace);
 }
 
+/// The machine wakes up, and has forgotten its observations, just before the scavenge of a dead node is given up.
+#[test]
+fn the_end_of_an_unfinished_task_waits_to_know_which_nodes_run() {
+    let seconds = Duration::from_secs;
+    let mut s = Scenario { heal_at: seconds(400), ..Scenario::calm(7) };
+    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Scavenge" });
+    s.acts.extend([
+        (seconds(5), Act::Exit(2)),
+        (seconds(100), Act::ClockSteps(-7200)),
+        (seconds(300), Act::ClockSteps(7200)),
+        (seconds(301), Act::Command(Command::Rollback)),
+    ]);
+
+    let played = play(&s, None);
+    assert_no_violations(&played);
+    assert_trace_has(&played, "TaskEnded esdb-3 outcome=suspended");
+}
+
 #[test]
 fn a_worker_that_reaches_no_node_reports_the_voter_that_the_plan_found_missing() {
     let mut s =

@@ -1,12 +1,12 @@
 //! A second cluster with the same name, restored from the first one's log, and its worker. That worker finds the
 //! original's update in its own event store, and can reach the original's nodes and instances.
 //!
-//! The `copy` rule: it changes nothing of the original. Its ports report each such call, and do not make it.
+//! The `copy` rule: it changes nothing of the original. Its ports report each such call, and do not make it. If EC2 does
+//! not list the copy's own instances, it may bring back a node that it has seen stopped.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,19 +14,20 @@ use esdb_rollout_core::codec::Writer;
 use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::RESERVED_PLACES;
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
-use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, Revision, StreamName, WorkerName};
-use esdb_rollout_core::domain::instance::Instance;
+use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, Revision, StreamName, UpdateId, WorkerName};
+use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_core::lifecycle::observed::Policy;
 use esdb_rollout_core::ports::wrapper::{self, Call, Kind, Response};
 use esdb_rollout_core::ports::{
-    CallClass, ClusterAdmin, EventLog, Expected, Fleet, FleetError, NewEvent, NodeError, SystemClock, Wanted,
+    ClusterAdmin, EventLog, Expected, Fleet, FleetError, NewEvent, NodeError, StoredEvent, SystemClock, Wanted,
 };
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Random, SimWorld, World};
 use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker};
+use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -41,8 +42,15 @@ const VOTERS: usize = 3;
 /// How long a stopped original stays so. The copy's worker sees the lease expire meanwhile.
 const STOPPED_FOR: Duration = Duration::from_secs(100);
 
+/// When the copy's operator cancels the update of a stopped original, and how soon it must then end.
+const CANCELLED_AFTER: Duration = Duration::from_secs(45);
+const ENDS_WITHIN: Duration = Duration::from_secs(45);
+
+const ENDS: [&str; 4] = ["UpdateCompleted", "UpdateFailed", "UpdateCancelled", "UpdateSuperseded"];
+
 /// Adds a copy to some later seeds, or with `ESDB_ROLLOUT_COPY` to all with three or more voters. In half of them, the
-/// copy's operator also sends a request to the original's event store. In some, the original is stopped at the restore.
+/// copy's operator also sends a request to the original's event store. In some, the original is stopped at the restore,
+/// or EC2 does not list the copy.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "restored copy");
     let is_drawn = (r.percent(8) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_COPY").is_some();
@@ -51,7 +59,8 @@ pub fn draw(s: &mut Scenario) {
     }
 
     let restored_at = r.millis(0, 60_000);
-    s.acts.push((restored_at, Act::RestoreCopy));
+    let is_unlisted = Random::named(s.seed, "unlisted copy").percent(40);
+    s.acts.push((restored_at, if is_unlisted { Act::RestoreUnlistedCopy } else { Act::RestoreCopy }));
     if r.percent(50) && s.applies == 0 && s.on_call_after.is_none() && s.undo.is_none() {
         s.acts.push((r.millis(0, 60_000), Act::Command(Command::SupersedeForTheCopy)));
     }
@@ -73,12 +82,12 @@ pub fn addresses() -> Vec<Address> {
 }
 
 /// Restores the copy, and runs its worker.
-pub async fn run(shared: Arc<Shared>, seed: u64) {
+pub async fn run(shared: Arc<Shared>, seed: u64, update: UpdateId, is_listed: bool) {
     let copy = SimPorts::new(create_world(seed), seed + 2);
     restore(&shared.store, &*copy.event_log()).await;
 
     let original = SimPorts::new(shared.cluster.clone(), seed + 3);
-    let account = Account { own: copy.fleet(), shared: shared.clone(), has_searched: AtomicBool::new(false) };
+    let account = Account { own: copy.fleet(), shared: shared.clone(), is_listed, seen_stopped: Mutex::default() };
     let handle = ClusterHandle {
         seeds: addresses(),
         voters: Some(Voters(VOTERS as u32)),
@@ -108,7 +117,46 @@ pub async fn run(shared: Arc<Shared>, seed: u64) {
     };
 
     let (_stop, stopped) = watch::channel(Stop::No);
-    worker.run(StartPoint::CheckpointOrBeginning, stopped).await.expect("the copy has no faults");
+    let cancellation = async {
+        if is_listed {
+            cancel_if_the_original_is_stopped(&shared, update, &*copy.event_log()).await;
+        }
+    };
+    let (ended, ()) = tokio::join!(worker.run(StartPoint::CheckpointOrBeginning, stopped), cancellation);
+    ended.expect("the copy has no faults");
+}
+
+/// The copy's operator cancels the update of a stopped original, which must then end.
+async fn cancel_if_the_original_is_stopped(shared: &Shared, update: UpdateId, log: &dyn EventLog) {
+    let is_stopped =
+        || shared.cluster.with(|w| (0..w.node_count()).all(|n| w.instance_state(n) == InstanceState::Stopped));
+    let stream = update.stream();
+    let read = async || log.read(&stream, Revision(0), 10_000).await.unwrap_or_default();
+    let has_ended = |events: &[StoredEvent]| events.iter().any(|e| ENDS.contains(&e.event_type.as_str()));
+
+    sleep(CANCELLED_AFTER).await;
+    let events = read().await;
+    let is_planned = events.iter().any(|e| e.event_type == "UpdatePlanned");
+    if !is_stopped() || !is_planned || has_ended(&events) {
+        return;
+    }
+    let cancel = NewEvent {
+        id: Uuid::from_u128(0xc0b2),
+        event_type: "CancelRequested".into(),
+        data: json!({}),
+        metadata: json!({}),
+    };
+    if log.append(&stream, Expected::after(events.last().map(|e| e.revision)), vec![cancel]).await.is_err() {
+        return;
+    }
+
+    for _ in 0..ENDS_WITHIN.as_secs() {
+        sleep(Duration::from_secs(1)).await;
+        if !is_stopped() || has_ended(&read().await) {
+            return;
+        }
+    }
+    shared.observe(|checker, w| checker.violation("copy", w.now(), "a cancel does not end the copy's update".into()));
 }
 
 fn create_world(seed: u64) -> SimWorld {
@@ -156,7 +204,18 @@ fn report(shared: &Shared, call: &str, target: &str) {
 struct Account {
     own: Arc<dyn Fleet>,
     shared: Arc<Shared>,
-    has_searched: AtomicBool,
+    /// Whether a search finds the copy's instances.
+    is_listed: bool,
+    /// The original's instances that this worker has seen stopped.
+    seen_stopped: Mutex<BTreeSet<String>>,
+}
+
+impl Account {
+    /// Whether the call belongs to the start of a stopped node, which may be this worker's own for all that it knows.
+    fn may_start(&self, call: &Call<'_>) -> bool {
+        let starts = matches!(call.name, "start" | "modify_type");
+        !self.is_listed && starts && self.seen_stopped.lock().unwrap().contains(call.target)
+    }
 }
 
 impl wrapper::FleetWrapper for Account {
@@ -165,7 +224,8 @@ impl wrapper::FleetWrapper for Account {
     }
 
     async fn around<R: Response>(&self, call: Call<'_>, response: impl Future<Output = R> + Send) -> R {
-        if call.kind == Kind::Ec2Change && self.shared.checker(|c| c.of_instance(call.target)).is_some() {
+        let is_of_the_original = self.shared.checker(|c| c.of_instance(call.target)).is_some();
+        if call.kind == Kind::Ec2Change && is_of_the_original && !self.may_start(&call) {
             report(&self.shared, call.name, call.target);
         }
         response.await
@@ -176,18 +236,24 @@ impl wrapper::FleetWrapper for Account {
         let mut instances = self.own.describe(ids).await?;
         let original = self.shared.cluster.with(|w| (0..w.node_count()).map(|n| w.described(n)).collect::<Vec<_>>());
         instances.extend(original.into_iter().filter(|instance| ids.contains(&instance.id)));
+
+        let stopped = instances.iter().filter(|instance| instance.state == InstanceState::Stopped);
+        self.seen_stopped.lock().unwrap().extend(stopped.map(|instance| instance.id.to_string()));
         Ok(instances)
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        // The first search belongs to the check before the takeover, which proceeds after an error.
-        let is_first = !self.has_searched.swap(true, Ordering::SeqCst);
-        if is_first && self.shared.bug == Some(Bug::TakesOverTheOriginal) {
-            let message = "injected bug".into();
-            let code = "InternalError".into();
-            return Err(FleetError { call: "find".into(), class: CallClass::Unknown, code, message, request_id: None });
+        if !self.is_listed {
+            return Ok(Vec::new());
         }
-        self.own.find(wanted).await
+
+        let mut found = self.own.find(wanted).await?;
+        if self.shared.bug == Some(Bug::TakesOverTheOriginal) {
+            for (n, instance) in found.iter_mut().enumerate() {
+                instance.id = self.shared.cluster.with(|w| w.described(n).id);
+            }
+        }
+        Ok(found)
     }
 }
 

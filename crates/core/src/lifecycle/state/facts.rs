@@ -13,6 +13,7 @@ impl State {
         // These parks describe the previous process.
         self.unpark_if(|parked| {
             [reason::AWS_ACCOUNT_DIFFERS, reason::CLOCK_DIFFERS, reason::CREDENTIALS_EXPIRING].contains(&&*parked.code)
+                || reason::is_of_another_cluster(&parked.code)
         });
         self.holder = Some(Holder {
             worker: e.worker.clone(),

@@ -13,7 +13,7 @@ use crate::domain::watch::Threshold;
 use crate::event::*;
 use crate::lifecycle::limits::FENCE_UNSEEN_MAX;
 use crate::lifecycle::observed::{InstanceSeen, Observed};
-use crate::lifecycle::state::{HISTORY_ILLEGAL_REMEDY, State, round_ms};
+use crate::lifecycle::state::{HISTORY_ILLEGAL_REMEDY, NodeUpdate, State, round_ms};
 use crate::plan::{unconfirmed_voter, unplanned_voter, was_dropped};
 
 /// The fields common to all final events.
@@ -119,6 +119,48 @@ pub(crate) fn unwanted_end(state: &State, observed: &Observed<'_>, now: Moment) 
     let rollback = state.rollback.as_ref()?;
     let cancel = CancelRequested { superseded_by: None, by: rollback.by.clone(), why: rollback.why.clone() };
     Some(cancelled(state, observed, &cancel, now))
+}
+
+impl UpdateContext<'_> {
+    /// The final event of a cancelled update. If its rollback was cancelled, it ends with its original failure.
+    pub(super) fn end_after_cancel(&self, cancel: &CancelRequested) -> Event {
+        match &self.state.failure {
+            Some(failure) => failure_end(self.state, self.observed, &failure.code, &failure.remedy, self.now),
+            None => cancelled(self.state, self.observed, cancel, self.now),
+        }
+    }
+
+    /// Ends the update if it is cancelled.
+    pub(crate) fn end_cancelled(&self) -> Option<Proposal> {
+        let cancel = self.state.cancelled.as_ref()?;
+        Some(self.propose_end(self.end_after_cancel(cancel)))
+    }
+
+    /// Records a final event, once it is known which nodes are running.
+    pub(crate) fn propose_end(&self, end: Event) -> Proposal {
+        await_descriptions_before_end(record(end), self)
+    }
+
+    /// Gives up the current node as it is, without a call.
+    pub(crate) fn leave_node(&self, current: &NodeUpdate, code: Code, why: &str) -> Proposal {
+        let NodeUpdate { node, instance, .. } = current;
+        let mut remedy = format!("{why}; if {instance} is still in use, check that {node} serves");
+        if current.fence.is_some() {
+            remedy += ", and remove its tag as the next plan says";
+        }
+        if let Some(lowered) = current.lowered {
+            remedy += &format!(", and check that its priority is {}", lowered.original);
+        }
+
+        record(NodeFailed {
+            node: node.clone(),
+            attempt: 1,
+            code: code.into(),
+            remedy,
+            left_in: format!("left at the step \"{}\"", current.doing()),
+            observed: Vec::new(),
+        })
+    }
 }
 
 /// Handles an update with an invalid history: it stays parked until an operator cancels it. The final event lists the

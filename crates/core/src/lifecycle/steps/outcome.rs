@@ -78,7 +78,7 @@ impl NodeContext<'_> {
 
     /// The instance type after the node has caught up. EC2's current description is preferred, because it is newer than
     /// the last type change. The type recorded with the start may have come from a stale description.
-    fn runs_as(&self) -> InstanceType {
+    pub(super) fn runs_as(&self) -> InstanceType {
         if let Some(seen) = self.description()
             && seen.instance.state == InstanceState::Running
             && is_state_confirmed(seen)

@@ -1,6 +1,6 @@
 //! Gives up a read-only replica that was already down before its stop, and that the restart has not repaired. Such a
 //! replica would otherwise block a cancellation or a rollback indefinitely. No other node is ever given up
-//! after its stop. An unreachable replica is not stopped, and can be left out.
+//! before it has rejoined. An unreachable replica is not stopped, and can be left out.
 
 use super::context::NodeContext;
 use super::parking::is_parked_for;

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::DecisionContext;
+use super::owner::audit_owner;
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::lifecycle::audit::{Violation, audit, audit_capacity, audit_task};
@@ -93,6 +94,7 @@ impl Update {
     /// Returns every rule that the decision would violate.
     pub fn audit(&self, decision: &Decision, inputs: &Inputs<'_>, now: Moment) -> Result<(), Vec<Violation>> {
         let Inputs { observed, signals, .. } = inputs;
+        audit_owner(decision, inputs.owner)?;
         self.audit_groups(decision, signals)?;
         self.audit_election(decision, observed.watch, now)?;
 

@@ -11,15 +11,17 @@ impl NodeUpdate {
         let at = self.step;
         let is_lowered = self.lowered.is_some();
         let is_tagged = self.fence.is_some();
+        // A node that has rejoined is cleaned up if a cancelled update cannot confirm its catch-up.
+        let may_clean_up = !at.out_of_service() || at == Step::Rejoined;
 
         match event {
             Event::PriorityLoweringRequested(_) | Event::ResignationRequested(_) => at < Step::Stopping,
             Event::PriorityLowered(_) => at == Step::LoweringPriority,
             Event::LeadershipTransferred(_) => at == Step::Resigning,
-            Event::PriorityRestorationRequested(_) => is_lowered && !at.out_of_service(),
+            Event::PriorityRestorationRequested(_) => is_lowered && may_clean_up,
             Event::PriorityRestored(_) => is_lowered,
             // Tags are not changed while the update waits for the node to return.
-            Event::TagRequested(e) if e.remove => is_tagged && (!at.out_of_service() || self.may_be_given_up()),
+            Event::TagRequested(e) if e.remove => is_tagged && (may_clean_up || self.may_be_given_up()),
             Event::TagRequested(_) => at < Step::Stopping,
             Event::Tagged(_) => is_tagged && at == Step::Tagging,
             Event::Untagged(_) => is_tagged && !at.out_of_service(),
@@ -54,7 +56,7 @@ impl NodeUpdate {
             // No call in flight can revive a terminated instance, and its tag disappears with it.
             Event::NodeFailed(e) => {
                 let settled = (self.intent.is_none() || at < Step::Stopping) && !is_tagged;
-                settled || reason::is_instance_gone(&e.code)
+                settled || reason::is_instance_gone(&e.code) || reason::is_of_another_cluster(&e.code)
             }
             _ => true,
         }

@@ -139,7 +139,7 @@ impl DecisionContext<'_> {
         is_left_out && is_not_running
     }
 
-    fn leave_suspended(&self, name: &str, state: &GroupState, reason: String) -> Decision {
+    pub(in crate::update) fn leave_suspended(&self, name: &str, state: &GroupState, reason: String) -> Decision {
         Decision::record(GroupLeftSuspended {
             group: name.to_owned(),
             node: state.nodes.first().cloned().unwrap_or_default(),

@@ -8,6 +8,7 @@ use super::fold::Outage;
 use super::watch::Observations;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::owner::Owner;
 use crate::domain::time::Moment;
 use crate::event::{Event, MemberDown, MemberUp, QuorumLost, QuorumRestored};
 use crate::update::{Decision, Inputs, Update};
@@ -45,6 +46,10 @@ impl Update {
             _ => false,
         };
         if !is_due || self.state.plan.is_none() || self.state.end.is_some() {
+            return decision;
+        }
+        // An alert about another cluster's nodes would advise starting instances that were retired.
+        if matches!(inputs.owner, Owner::AnotherCluster(_)) {
             return decision;
         }
 
