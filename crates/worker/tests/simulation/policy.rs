@@ -7,7 +7,7 @@ use std::time::Duration;
 use esdb_rollout_sim::world::World;
 use serde_json::Value;
 
-use crate::invariants::{Entry, canary_of, is_recovery, is_rolling_back};
+use crate::invariants::{Entry, canary_of, has_retry_of, is_recovery, is_rolling_back};
 use crate::operator::APPROVER;
 
 /// Tolerance in seconds: a worker reads the clock shortly before it sends a decision, and the checker sees the event
@@ -68,7 +68,10 @@ fn is_on_hold(history: &[Entry]) -> bool {
         return false;
     }
 
-    let Some(failure) = history.iter().rposition(fails) else { return false };
+    // The retry that leaves out an unreachable replica precedes that replica's result.
+    let is_left_out = has_retry_of(history, |e| e.kind == "UpdateParked" && e.text("gate") == "replicaFailed");
+    let is_undecided = |e: &Entry| fails(e) && !(is_left_out && e.text("code") == "replicaLeftOut");
+    let Some(failure) = history.iter().rposition(is_undecided) else { return false };
     !history[failure..].iter().any(|e| decides_failure(history, e, failure as u64))
 }
 

@@ -165,7 +165,7 @@ pub(super) fn answered_by<'a>(history: &'a [Entry], command: &Entry) -> Option<&
 }
 
 /// Whether an operator has responded to such a park with `retry`.
-pub(super) fn has_retry_of(history: &[Entry], is_park: impl Fn(&Entry) -> bool) -> bool {
+pub fn has_retry_of(history: &[Entry], is_park: impl Fn(&Entry) -> bool) -> bool {
     let retries = history.iter().filter(|e| e.kind == "RetryRequested");
     retries.filter_map(|retry| answered_by(history, retry)).any(is_park)
 }
