@@ -270,6 +270,11 @@ impl World {
         Ok(Some(group))
     }
 
+    /// Whether the node's group has marked it as unhealthy.
+    pub fn is_marked_unhealthy(&self, n: NodeIx) -> bool {
+        self.auto_scaling.members.get(&n).is_some_and(|member| member.marked_at.is_some())
+    }
+
     fn describe_member(&self, n: NodeIx, member: &Member) -> GroupMember {
         let lifecycle = member.lifecycle.as_deref().unwrap_or("InService");
         GroupMember::new(self.instance_of(n).clone(), lifecycle, member.marked_at.is_none())

@@ -427,7 +427,9 @@ impl Checker {
         let parks = self.histories.values().flatten().filter(|e| e.text("code") == "groupNotResumed");
         let parked_at = parks.map(|e| e.at).min().unwrap_or_default();
         let mut members = (0..self.nodes.len()).filter(|n| group_of(w, *n) == Some(group));
-        let has_broken_member = members.any(|n| self.is_broken(n) && self.was_silent_since(n, parked_at));
+        // A group keeps a mark from before its suspension, and would terminate that member once it is resumed.
+        let has_broken_member =
+            members.any(|n| w.is_marked_unhealthy(n) || (self.is_broken(n) && self.was_silent_since(n, parked_at)));
 
         is_reported && (self.groups.lifted_at.is_some() || has_broken_member)
     }
