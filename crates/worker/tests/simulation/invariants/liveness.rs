@@ -94,6 +94,11 @@ impl Checker {
         })
     }
 
+    /// Whether node `n` belongs to the event store, and can never write again.
+    pub fn store_volume_hangs(&self, n: usize) -> bool {
+        self.is_own_store && self.lasting.contains(&LastingFault::Node(n, Damage::VolumeHangs))
+    }
+
     /// Whether lasting faults of other voters leave the event store no quorum without voter `n`.
     fn store_needs(&self, w: &World, n: usize) -> bool {
         let is_lost = |m: usize| {
