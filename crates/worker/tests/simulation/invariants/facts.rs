@@ -10,6 +10,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::{Checker, Entry, NOTICED_WITHIN, SEEDS, is_rolling_back, may_give_up};
+use crate::lasting::LastingFault;
 
 /// Whether the event is the intent of a stop or a task.
 fn takes_node_down(entry: &Entry) -> bool {
@@ -48,6 +49,9 @@ impl Checker {
 
         match entry.kind.as_str() {
             "InstanceStopRequested" | "TaskStarted" => self.track_whether_already_down(w, update, n),
+            "TagRequested" | "NodeFailed" if self.is_catch_up_unconfirmable(w, update, n) => {
+                self.nodes[n].out_by_update = false;
+            }
             "TagRequested" if entry.removes() => self.track_given_up_replica(w, update, n),
             "NodeSelected" => self.check_order(update, n, entry),
             "CaughtUp" => {
@@ -75,6 +79,15 @@ impl Checker {
             self.nodes[n].out_by_update = false;
             self.nodes[n].stopped_externally = w.instance_state(n) != InstanceState::Running;
         }
+    }
+
+    /// Whether node `n` is back, and its cancelled update has parked while the workers cannot reach a voter.
+    fn is_catch_up_unconfirmable(&self, w: &World, update: Uuid, n: usize) -> bool {
+        let history = &self.histories[&update];
+        let is_cancelled = history.iter().any(|e| e.kind == "CancelRequested");
+        let has_parked = history.iter().any(|e| e.kind == "UpdateParked" && e.text("code") == "voterNotReady");
+        let has_unreachable_voter = (0..self.voters).any(|m| self.lasting.contains(&LastingFault::Unreachable(m)));
+        is_cancelled && has_parked && has_unreachable_voter && super::responds(w, n)
     }
 
     /// The `caught up` rule. It applies to the time of sending, because the event may be committed long after that.
