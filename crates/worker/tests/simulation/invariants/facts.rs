@@ -103,13 +103,16 @@ impl Checker {
     /// S6: the final event lists each node that is down, and the update has stopped none of them.
     fn check_not_running(&mut self, w: &World, update: Uuid, end: &Entry) {
         let now = w.now();
+        // A store without a quorum can commit the event long after it was sent.
+        let sent = self.sent_at(end);
         let listed: BTreeSet<&str> = end.list("notRunning").filter_map(Value::as_str).collect();
         // A node that was not a member at planning time is reported by the plan instead.
         let planned: Vec<String> = self.histories[&update].iter().flat_map(Entry::planned).map(str::to_owned).collect();
 
         for n in 0..self.nodes.len() {
             let is_listed = listed.contains(self.names[n].as_str());
-            let is_down = self.off_for_long(n, now) || self.dead_for_long(w, n);
+            let failed_later = self.nodes[n].unresponsive_since.is_some_and(|since| since > sent);
+            let is_down = !failed_later && (self.off_for_long(n, now) || self.dead_for_long(w, n));
             if is_down && planned.contains(&self.names[n]) && !is_listed {
                 let what = format!("{} is not running, and the final event does not list it", self.names[n]);
                 self.violation("S6", now, what);
