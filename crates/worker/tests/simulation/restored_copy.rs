@@ -2,7 +2,8 @@
 //! original's update in its own event store, and can reach the original's nodes and instances.
 //!
 //! The `copy` rule: it changes nothing of the original. Its ports report each such call, and do not make it. If EC2 does
-//! not list the copy's own instances, it may bring back a node that it has seen stopped.
+//! not list the copy's own instances, it may bring back a node that it has seen stopped, and remove a cancelled update's
+//! tag.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -84,10 +85,12 @@ pub fn addresses() -> Vec<Address> {
 /// Restores the copy, and runs its worker.
 pub async fn run(shared: Arc<Shared>, seed: u64, update: UpdateId, is_listed: bool) {
     let copy = SimPorts::new(create_world(seed), seed + 2);
+    let is_cancelled = shared.store.with(|w| w.committed_from(0).any(|r| r.event_type == "CancelRequested"));
     restore(&shared.store, &*copy.event_log()).await;
 
     let original = SimPorts::new(shared.cluster.clone(), seed + 3);
-    let account = Account { own: copy.fleet(), shared: shared.clone(), is_listed, seen_stopped: Mutex::default() };
+    let account =
+        Account { own: copy.fleet(), shared: shared.clone(), is_listed, is_cancelled, seen_stopped: Mutex::default() };
     let handle = ClusterHandle {
         seeds: addresses(),
         voters: Some(Voters(VOTERS as u32)),
@@ -206,6 +209,8 @@ struct Account {
     shared: Arc<Shared>,
     /// Whether a search finds the copy's instances.
     is_listed: bool,
+    /// Whether the backup has a `cancel`.
+    is_cancelled: bool,
     /// The original's instances that this worker has seen stopped.
     seen_stopped: Mutex<BTreeSet<String>>,
 }
@@ -216,6 +221,10 @@ impl Account {
         let starts = matches!(call.name, "start" | "modify_type");
         !self.is_listed && starts && self.seen_stopped.lock().unwrap().contains(call.target)
     }
+
+    fn may_untag(&self, call: &Call<'_>) -> bool {
+        !self.is_listed && self.is_cancelled && call.name == "untag"
+    }
 }
 
 impl wrapper::FleetWrapper for Account {
@@ -225,7 +234,7 @@ impl wrapper::FleetWrapper for Account {
 
     async fn around<R: Response>(&self, call: Call<'_>, response: impl Future<Output = R> + Send) -> R {
         let is_of_the_original = self.shared.checker(|c| c.of_instance(call.target)).is_some();
-        if call.kind == Kind::Ec2Change && is_of_the_original && !self.may_start(&call) {
+        if call.kind == Kind::Ec2Change && is_of_the_original && !self.may_start(&call) && !self.may_untag(&call) {
             report(&self.shared, call.name, call.target);
         }
         response.await
