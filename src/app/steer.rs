@@ -13,7 +13,7 @@ use crate::update::follow_up::{Instruction, Verb};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum SteeringCommand {
+pub enum SteeringCommand {
     Pause,
     Resume,
     Approve,

@@ -12,7 +12,6 @@ use crate::cli::commands::steer::follow_up::{RetryArgs, RollbackArgs};
 #[cfg(feature = "esdb")]
 use crate::cli::commands::{apply, completions, doctor, nodes, notify, policy, projections, setup, sim};
 use crate::cli::commands::{freeze, history, init, list, plan, probe, rehearse, report, start, status, steer, watch};
-use crate::cli::named::{self, ShortId};
 use crate::cli::output::print::note;
 use crate::cli::output::printed_commands;
 #[cfg(feature = "esdb")]
@@ -39,12 +38,6 @@ pub struct CommandLine {
     pub global: Global,
     #[command(subcommand)]
     pub command: CliCommand,
-    /// Set if the update's id is abbreviated or omitted, and must be looked up in the store.
-    #[arg(skip)]
-    pub short_id: Option<ShortId>,
-    /// The value of `--cluster`, if it selects or must match an update.
-    #[arg(skip)]
-    pub cluster: Option<String>,
     /// Whether a control command has `--yes`.
     #[arg(skip)]
     #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the full program asks"))]
@@ -148,7 +141,7 @@ pub enum CliCommand {
 impl CommandLine {
     /// The complete clap definition.
     pub fn definition() -> clap::Command {
-        let program = Self::command().mut_subcommands(named::options).mut_subcommands(yes::option);
+        let program = Self::command().mut_subcommands(yes::option);
         help::group_commands(parsing::customise(program))
     }
 
@@ -187,40 +180,13 @@ impl CommandLine {
     }
 
     fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let line = Self {
-            short_id: named::read(matches),
-            cluster: named::cluster(matches),
-            yes: yes::is_set(matches),
-            ..Self::from_arg_matches(matches)?
-        };
+        let line = Self { yes: yes::is_set(matches), ..Self::from_arg_matches(matches)? };
         line.command.check()?;
         Ok(line)
     }
 }
 
 impl CliCommand {
-    /// Replaces the command's abbreviated or omitted id with `update`.
-    #[cfg(any(test, feature = "esdb"))]
-    pub(super) fn set_update(&mut self, update: crate::domain::ids::UpdateId) {
-        match self {
-            Self::Start(args) => args.request.supersede = Some(update),
-            Self::Plan(args) => args.request.supersede = Some(update),
-            #[cfg(feature = "esdb")]
-            Self::Apply(args) => args.resolve_id(update),
-            Self::Status(args) => args.id = Some(update),
-            Self::Resume(args) => args.id = Some(update),
-            Self::Watch(args) => args.id = update,
-            Self::History(args) => args.id = update,
-            Self::Report(args) => args.id = update,
-            Self::Pause(args) => args.id = update,
-            Self::Cancel(args) => args.id = update,
-            Self::Approve(args) => args.id = update,
-            Self::Retry(args) => args.id = update,
-            Self::Rollback(args) => args.id = update,
-            _ => {}
-        }
-    }
-
     /// Checks the combinations of options that clap cannot express.
     fn check(&self) -> Result<(), clap::Error> {
         match self {

@@ -45,9 +45,10 @@ pub use self::output::print::note;
 // For the tests.
 pub use self::args::by_and_why::ByAndWhy;
 pub use self::args::request;
+pub use self::args::update::{TypedId, UpdateArgs};
 pub use self::command_line::{CliCommand, CommandLine};
 pub use self::commands::{apply, freeze, init, list, start, status, steer, watch};
-pub use self::named::ShortId;
+pub use self::named::{Selection, ShortId};
 pub use self::output::console::capture_output;
 pub use self::output::format::Output;
 pub use self::queries::cluster_polls::ClusterPolls;

@@ -2,34 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches};
-use uuid::Uuid;
-
 use crate::app::admissions::{admissions, latest_kept, recent_admissions};
 use crate::app::failure::Failure;
-use crate::app::names::update_id;
+use crate::app::names::cluster_named;
 use crate::app::tracked::Tracked;
+use crate::app::unfinished::read_even_without_leader;
+use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{recent_updates, unassigned_requests};
-use crate::cli::output::print::note;
+use crate::cli::args::request::RequestArgs;
+use crate::cli::args::update::{TypedId, UpdateArgs};
+use crate::cli::output::print::{form, note};
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog};
+use crate::views::screen::Form;
 use crate::views::trouble::LiveObservations;
-
-/// The subcommands that take an update id.
-const COMMANDS_WITH_ID: [&str; 10] =
-    ["status", "watch", "history", "report", "pause", "resume", "cancel", "retry", "rollback", "approve"];
-
-/// The subcommands that default to the latest update if none is in progress. `rollback` has a rule of
-/// its own.
-const DEFAULT_TO_LATEST: [&str; 4] = ["watch", "history", "report", "retry"];
-
-/// The placeholder that clap uses as the default value of an omitted id.
-const OMITTED: &str = "ONLY";
-
-/// The minimum length of an id prefix.
-const MIN_PREFIX_LEN: usize = 4;
 
 /// An abbreviated or omitted update id, which must be looked up in the event store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,125 +29,105 @@ pub enum ShortId {
     Latest,
 }
 
-/// Parses an id argument. A prefix or an omitted id yields the nil id, which is replaced after the lookup.
-fn parse_id(text: &str) -> Result<UpdateId, String> {
-    if text == OMITTED || id_prefix(text).is_some() { Ok(UpdateId(Uuid::nil())) } else { update_id(text) }
-}
-
-/// Returns the normalised prefix if `text` is part of an id, but not a complete id.
-fn id_prefix(text: &str) -> Option<String> {
-    let text = text.trim().trim_end_matches('…').to_lowercase();
-    let text = text.strip_prefix(&UPDATE_PREFIX.to_lowercase()).unwrap_or(&text);
-
-    let has_prefix_length = (MIN_PREFIX_LEN..36).contains(&text.len());
-    let has_id_characters = text.chars().all(|c| c.is_ascii_hexdigit() || c == '-');
-    let is_complete = Uuid::parse_str(text).is_ok();
-    (has_prefix_length && has_id_characters && !is_complete).then(|| text.to_owned())
-}
-
-/// Makes a subcommand accept abbreviated and omitted ids.
-pub(super) fn options(subcommand: clap::Command) -> clap::Command {
-    let id = Arg::new("id").value_name("ID").value_parser(parse_id);
-    let abbreviated = |option: Arg| option.value_parser(parse_id);
-    match subcommand.get_name() {
-        "start" | "plan" => subcommand.mut_arg("supersede", abbreviated),
-        "apply" => subcommand.mut_arg("supersede", abbreviated).mut_arg("update", abbreviated),
-        "status" => subcommand.mut_arg("id", |_| {
-            let help = "Update id or a unique prefix [default: the cluster's active or latest update]";
-            id.help(help)
-        }),
-        // The argument is replaced, because the derived one cannot be made optional.
-        name if COMMANDS_WITH_ID.contains(&name) => {
-            let help = if DEFAULT_TO_LATEST.contains(&name) {
-                "Update id or a unique prefix [default: the update in progress, or else the latest]"
-            } else if name == "rollback" {
-                "Update id or a unique prefix [default: the only update in progress, or else the latest resize]"
-            } else {
-                "Update id or a unique prefix [default: the only update in progress]"
-            };
-            let mut cluster = Arg::new("cluster").long("cluster").value_name("NAME").display_order(0);
-            if name == "resume" {
-                cluster = cluster.conflicts_with("after_failures");
-            }
-            subcommand
-                .mut_arg("id", |_| id.default_value(OMITTED).hide_default_value(true).help(help))
-                .arg(cluster.help("Select an update of this cluster, and refuse any other"))
-        }
-        _ => subcommand,
-    }
-}
-
-/// Returns the lookup that the command line needs, or `None` if it has a complete id or needs none.
-pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
-    let (name, options) = line.subcommand()?;
-    let id = match name {
-        "apply" if options.contains_id("update") => "update",
-        "start" | "plan" | "apply" => "supersede",
-        "resume" if options.get_flag("after_failures") => return None,
-        "status" => "id",
-        _ if COMMANDS_WITH_ID.contains(&name) => "id",
-        _ => return None,
-    };
-
-    match options.value_source(id)? {
-        ValueSource::DefaultValue if DEFAULT_TO_LATEST.contains(&name) => Some(ShortId::Latest),
-        ValueSource::DefaultValue => Some(ShortId::TheOnly),
-        _ => {
-            let typed = options.get_raw(id)?.next()?;
-            id_prefix(&typed.to_string_lossy()).map(ShortId::Begins)
-        }
-    }
-}
-
-/// The value of `--cluster`, unless the subcommand reads that itself.
-pub(super) fn cluster(line: &ArgMatches) -> Option<String> {
-    let (name, options) = line.subcommand()?;
-    let selects_an_update = match name {
-        "apply" => options.contains_id("update"),
-        "status" => options.contains_id("id"),
-        _ => COMMANDS_WITH_ID.contains(&name),
-    };
-    if selects_an_update { options.get_one("cluster").cloned() } else { None }
-}
-
 /// What the command line says about its update.
-#[cfg(feature = "esdb")]
-pub(crate) struct Selection {
-    /// Whether it has an id, or a prefix of one.
-    pub has_id: bool,
+pub struct Selection<'a> {
+    id: Option<TypedId>,
+    named_cluster: Option<ClusterName>,
     /// The cluster of `--cluster`, or else the configured ones.
     pub clusters: Vec<ClusterName>,
-    pub(super) short_id: Option<ShortId>,
-    pub(super) named_cluster: Option<ClusterName>,
+    pub log: &'a dyn EventLog,
+    pub clock: &'a dyn Clock,
 }
 
-#[cfg(feature = "esdb")]
-impl Selection {
-    pub(super) fn new(short_id: Option<ShortId>, cluster: Option<&str>, config: &Config) -> Self {
-        let named_cluster = cluster.map(|typed| crate::app::names::cluster_named(typed, config));
-        let has_id = !matches!(short_id, Some(ShortId::TheOnly | ShortId::Latest));
-
+impl<'a> Selection<'a> {
+    /// # Errors
+    /// Without an id, refuses a cluster that is unknown.
+    pub async fn new(
+        named: UpdateArgs,
+        config: &Config,
+        log: &'a dyn EventLog,
+        clock: &'a dyn Clock,
+    ) -> Result<Self, Failure> {
+        let named_cluster = named.cluster.map(|typed| cluster_named(&typed, config));
         let mut clusters = Vec::from_iter(named_cluster.clone());
         // The prefix of another cluster's update is found, so that the error can name that cluster.
-        if has_id || clusters.is_empty() {
+        if named.id.is_some() || clusters.is_empty() {
             clusters.extend(config.clusters.keys().filter(|name| named_cluster.as_ref() != Some(*name)).cloned());
         }
-        Self { has_id, clusters, short_id, named_cluster }
+
+        if let [only] = &clusters[..]
+            && named.id.is_none()
+            && let Some(message) = unknown_cluster(log, clock, config, only).await?
+        {
+            return Err(Failure::usage(message));
+        }
+        Ok(Self { id: named.id, named_cluster, clusters, log, clock })
     }
+
+    /// Whether the command line has an id, or a prefix of one.
+    pub fn has_id(&self) -> bool {
+        self.id.is_some()
+    }
+
+    /// Selects the update, by default the latest, and prints an id that was looked up.
+    pub async fn update(&self) -> Result<UpdateId, Failure> {
+        self.select(ShortId::Latest, true).await
+    }
+
+    /// Selects the update of `status`, whose headline names it at a terminal.
+    pub async fn update_to_show(&self) -> Result<UpdateId, Failure> {
+        self.select(ShortId::Latest, form() == Form::Full).await
+    }
+
+    /// Selects the update of a control command. Its headline names it too, but among several clusters an error must.
+    pub async fn update_to_control(&self, default: ShortId) -> Result<UpdateId, Failure> {
+        self.select(default, form() == Form::Full || self.clusters.len() != 1).await
+    }
+
+    async fn select(&self, default: ShortId, is_announced: bool) -> Result<UpdateId, Failure> {
+        let short_id = match &self.id {
+            Some(TypedId::Complete(update)) => return self.in_named_cluster(*update).await,
+            Some(TypedId::Prefix(prefix)) => ShortId::Begins(prefix.clone()),
+            None => default,
+        };
+
+        let selected = Box::pin(short_id.find_in(&self.clusters, self.log, self.clock)).await?;
+        if is_announced {
+            announce(&selected);
+        }
+        self.in_named_cluster(selected.update).await
+    }
+
+    /// Refuses an update of another cluster than `--cluster` names.
+    async fn in_named_cluster(&self, update: UpdateId) -> Result<UpdateId, Failure> {
+        let Some(expected) = &self.named_cluster else { return Ok(update) };
+        let tracked = Box::pin(read_even_without_leader(self.log, self.clock, update)).await?;
+        let actual = match tracked.cluster() {
+            Some(actual) if actual == expected => return Ok(update),
+            Some(actual) => format!("cluster {actual}"),
+            None => "no known cluster".to_owned(),
+        };
+        Err(Failure::usage(format!("update {update} belongs to {actual}, not to {expected}"))
+            .with_remedy("correct the id or --cluster"))
+    }
+}
+
+/// The update that `--supersede` names.
+pub(crate) async fn superseded(
+    request: &RequestArgs,
+    config: &Config,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Option<UpdateId>, Failure> {
+    if request.supersede.is_none() {
+        return Ok(None);
+    }
+    let named = UpdateArgs { id: request.supersede.clone(), cluster: None };
+    Selection::new(named, config, log, clock).await?.update().await.map(Some)
 }
 
 impl ShortId {
-    /// Looks up the update, and prints its id to stderr.
-    ///
-    /// # Errors
-    /// Fails if no update matches, or if several do. The error lists them.
-    pub async fn find(&self, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
-        let selected = self.find_in(&Vec::from_iter(config.clusters.keys().cloned()), log, clock).await?;
-        announce(&selected);
-        Ok(selected.update)
-    }
-
-    pub(super) async fn find_in(
+    async fn find_in(
         &self,
         clusters: &[ClusterName],
         log: &dyn EventLog,
@@ -346,60 +313,4 @@ fn line(tracked: &Tracked, clock: &dyn Clock) -> String {
     let progress = tracked.account(&LiveObservations::default(), clock).progress;
     let cluster = progress.cluster.as_ref().map(ToString::to_string).unwrap_or_default();
     format!("  {}  {cluster}  {}  {}", tracked.update, progress.state_with_rollback(), progress.what())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cli::command_line::CommandLine;
-
-    const ID: &str = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
-
-    fn named(line: &[&str]) -> Result<Option<ShortId>, String> {
-        let line = ["esdb-rollout"].iter().chain(line);
-        CommandLine::read_from(line).map(|line| line.short_id).map_err(|error| error.to_string())
-    }
-
-    #[test]
-    fn an_id_may_be_abbreviated_or_omitted() {
-        let begins = |text: &str| Ok(Some(ShortId::Begins(text.to_owned())));
-        assert_eq!(named(&["pause", ID]), Ok(None));
-        assert_eq!(named(&["pause", "6f1c2a34"]), begins("6f1c2a34"));
-        assert_eq!(named(&["watch", "clusterUpdate-6F1C2A34-5b"]), begins("6f1c2a34-5b"));
-        assert_eq!(named(&["start", "--target-type", "t", "--supersede", "6f1c2a34"]), begins("6f1c2a34"));
-        assert_eq!(named(&["rollback", "--why", "slow"]), Ok(Some(ShortId::TheOnly)));
-        for command in ["watch", "history", "retry"] {
-            assert_eq!(named(&[command]), Ok(Some(ShortId::Latest)), "{command}");
-        }
-        assert_eq!(named(&["resume", "--after-failures"]), Ok(None));
-        assert_eq!(named(&["status"]), Ok(None), "status finds its own default");
-        assert_eq!(named(&["status", "6f1c2a34", "--cluster", "prod"]), begins("6f1c2a34"));
-        assert!(named(&["resume", "--after-failures", "--cluster", "prod"]).is_err());
-        for text in ["prod", "6f1", ""] {
-            assert!(named(&["cancel", text]).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    #[cfg(feature = "esdb")]
-    fn apply_resolves_the_option_that_has_the_abbreviated_id() {
-        let update = UpdateId(Uuid::from_u128(7));
-        for (option, field) in [("--update", "update"), ("--supersede", "supersede")] {
-            let mut line = CommandLine::read_from(["esdb-rollout", "apply", option, "6f1c2a34"]).unwrap();
-            assert_eq!(line.short_id, Some(ShortId::Begins("6f1c2a34".into())));
-            line.command.set_update(update);
-            assert!(format!("{:?}", line.command).contains(&format!(" {field}: Some({update:?})")), "{option}");
-        }
-    }
-
-    #[test]
-    fn every_command_receives_the_resolved_id() {
-        let update = UpdateId(Uuid::from_u128(7));
-        for subcommand in COMMANDS_WITH_ID {
-            let mut command = CommandLine::read_from(["esdb-rollout", subcommand, "6f1c2a34"]).unwrap().command;
-            command.set_update(update);
-            let found = format!("{command:?}");
-            assert!(found.contains(&format!("{update:?}")), "{found}");
-        }
-    }
 }

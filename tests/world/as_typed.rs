@@ -19,7 +19,7 @@ fn request(options: &[&str]) -> Result<UpdateRequested, String> {
         panic!("expected the start subcommand")
     };
     args.operation
-        .request(&args.request, &Config::default())
+        .request(&args.request, None, &Config::default())
         .map(|submission| submission.request)
         .map_err(|failure| failure.to_string())
 }

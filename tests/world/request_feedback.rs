@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use esdb_rollout::cli::failure::Failure;
-use esdb_rollout::cli::{CliCommand, ShortId, capture_output, init};
+use esdb_rollout::cli::{CliCommand, Selection, ShortId, TypedId, UpdateArgs, capture_output, init};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout::event::{PauseRequested, UpdateRequested};
@@ -62,22 +62,26 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     assert!(rejected_requests(&*rig.log, &*rig.clock, &["test".into()], 5, |_| ()).await.unwrap().is_empty());
 
     // The id can be omitted while only one update runs, and abbreviated while the prefix is unique.
-    let find = async |named: ShortId| named.find(&config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string());
-    assert_eq!(find(ShortId::TheOnly).await, Ok(rig.update));
+    let find = async |prefix: Option<String>| {
+        let named = UpdateArgs { id: prefix.map(TypedId::Prefix), cluster: None };
+        let selection = Selection::new(named, &config(), &*rig.log, &*rig.clock).await.unwrap();
+        selection.update_to_control(ShortId::TheOnly).await.map_err(|e| e.to_string())
+    };
+    assert_eq!(find(None).await, Ok(rig.update));
     for update in [rig.update, rejected.update] {
-        assert_eq!(find(ShortId::Begins(update.to_string()[..20].to_owned())).await, Ok(update));
+        assert_eq!(find(Some(update.to_string()[..20].to_owned())).await, Ok(update));
     }
 
     // With a second update that has the same prefix, both ways are ambiguous.
     worker.abort();
     let other = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     other.append(UpdateRequested { supersedes: Some(rig.update), ..request("m6i.2xlarge") }.into(), 3).await;
-    for named in [ShortId::Begins(rig.update.to_string()[..8].to_owned()), ShortId::TheOnly] {
+    for named in [Some(rig.update.to_string()[..8].to_owned()), None] {
         let message = find(named).await.unwrap_err();
         assert!([&rig, &other].iter().all(|rig| message.contains(&rig.update.to_string())), "{message}");
     }
 
-    assert!(find(ShortId::Begins("none".to_owned())).await.unwrap_err().contains("starts with none"));
+    assert!(find(Some("none".to_owned())).await.unwrap_err().contains("starts with none"));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

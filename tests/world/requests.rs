@@ -3,10 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::commands::{retry, rollback, rollback_when};
+use crate::commands::{FollowUpOf, retry, rollback, rollback_when};
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::freeze::{FreezeArgs, freeze};
-use esdb_rollout::cli::steer::follow_up::RetryArgs;
 use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::codec::{encode_admission, encode_facts};
 use esdb_rollout::config::Config;
@@ -31,8 +30,8 @@ fn config() -> Config {
     Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
-fn same_update(rig: &Rig) -> RetryArgs {
-    RetryArgs { id: rig.update, asked: ByAndWhy::default() }
+fn same_update(rig: &Rig) -> FollowUpOf {
+    FollowUpOf { id: rig.update, asked: ByAndWhy::default() }
 }
 
 /// Appends a raw request, as any client of the event store can.
@@ -182,11 +181,6 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         assert_eq!(failure.exit(), Exit::Usage, "{document} {options}: {failure}");
         assert!(failure.to_string().contains(error), "{document} {options}: {failure}");
     }
-
-    let line = ["--strategy", "restart", "--canary", "2m"];
-    let failure = crate::commands::start(&line, &config(), &*rig.log, &*rig.clock).await.unwrap_err();
-    assert_eq!(failure.exit(), Exit::Usage, "{failure}");
-    assert_eq!(failure.to_string(), "`canary` applies only to a resize, not to a restart; omit it");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use crate::commands::{retry, rollback, rollback_when};
-use esdb_rollout::cli::steer::follow_up::RetryArgs;
+use crate::commands::{FollowUpOf, retry, rollback, rollback_when};
 use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::domain::catch_up::DataKept;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
@@ -47,8 +46,8 @@ fn first_start_fails(node: usize) -> Fault {
 }
 
 /// The arguments with which an operator retries or rolls back an update.
-fn by_ann(update: UpdateId) -> RetryArgs {
-    RetryArgs { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } }
+fn by_ann(update: UpdateId) -> FollowUpOf {
+    FollowUpOf { id: update, asked: ByAndWhy { by: Some("ann".into()), why: None } }
 }
 
 fn retry_of(answers: Revision) -> RetryRequested {
@@ -224,7 +223,7 @@ async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
     assert!(!results(&stream).contains(&NodeResult::Failed), "{stream}");
 
     // The updated nodes can still be rolled back.
-    let asked = RetryArgs { id: rig.update, asked: ByAndWhy { by: None, why: None } };
+    let asked = FollowUpOf { id: rig.update, asked: ByAndWhy { by: None, why: None } };
     rollback(asked, &*rig.log, &*rig.clock).await.unwrap_or_else(|e| panic!("{e}\n{stream}"));
 
     stop.send(Stop::AtSafePoint).unwrap();

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::commands::{instruct, retry, rollback_when};
+use crate::commands::{FollowUpOf, instruct, retry, rollback_when};
 use esdb_rollout::cli::failure::Failure;
-use esdb_rollout::cli::steer::follow_up::RetryArgs;
 use esdb_rollout::cli::{ByAndWhy, capture_output};
 use esdb_rollout::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
 use esdb_rollout::event::{ApprovalGranted, CancelRequested, PauseRequested};
@@ -58,7 +57,7 @@ async fn roll_back(rig: &Rig) -> Result<Exit, Failure> {
 }
 
 async fn roll_back_when(rig: &Rig, in_window: bool) -> Result<Exit, Failure> {
-    rollback_when(RetryArgs { id: rig.update, asked: ByAndWhy::default() }, in_window, &*rig.log, &*rig.clock).await
+    rollback_when(FollowUpOf { id: rig.update, asked: ByAndWhy::default() }, in_window, &*rig.log, &*rig.clock).await
 }
 
 /// A script's `rollback` without an id.
@@ -90,7 +89,7 @@ async fn undo(resize: &Rig) {
 
 /// Retries an update, and returns the newest request.
 async fn retried(rig: &Rig) -> Rig {
-    retry(RetryArgs { id: rig.update, asked: ByAndWhy::default() }, &*rig.log, &*rig.clock).await.unwrap();
+    retry(FollowUpOf { id: rig.update, asked: ByAndWhy::default() }, &*rig.log, &*rig.clock).await.unwrap();
     follow_ups(rig).await.pop().unwrap()
 }
 

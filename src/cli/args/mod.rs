@@ -12,5 +12,6 @@ pub(super) mod parsing;
 mod printed;
 pub mod request;
 pub(super) mod simulator;
+pub(super) mod update;
 pub(super) mod worker;
 pub(super) mod yes;

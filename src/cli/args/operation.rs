@@ -12,6 +12,7 @@ use crate::cli::args::duration::duration;
 use crate::cli::args::request::RequestArgs;
 use crate::cli::output::print::note;
 use crate::config::Config;
+use crate::domain::ids::UpdateId;
 use crate::domain::scavenge::Scavenge;
 use crate::event::{CanarySpec, Operation, ProbeSpec, Run, Spec};
 
@@ -138,9 +139,7 @@ impl OperationArgs {
         if request.from.is_some() {
             return Ok(());
         }
-        // A restart has the options of a resize, except `--canary`, which `Self::request` refuses.
-        let task = request.strategy.as_ref().filter(|operation| !operation.stops_the_instance());
-        let spec = self.spec(task, Spec::default());
+        let spec = self.spec(request.strategy.as_ref(), Spec::default());
         spec.map(drop).map_err(|text| clap::Error::raw(ErrorKind::ArgumentConflict, text))
     }
 
@@ -226,8 +225,15 @@ impl OperationArgs {
     ///
     /// # Errors
     /// The document is unreadable, a waiver is not allowed, or an option does not apply to the operation.
-    pub fn request(&self, args: &RequestArgs, config: &Config) -> Result<Submission, Failure> {
+    pub fn request(
+        &self,
+        args: &RequestArgs,
+        superseded: Option<UpdateId>,
+        config: &Config,
+    ) -> Result<Submission, Failure> {
         let mut submission = args.read(config)?;
+        submission.request.supersedes = superseded.or(submission.request.supersedes);
+
         let held_capacity = submission.request.spec.hold_capacity;
         let spec = self.spec(args.strategy.as_ref(), submission.request.spec).map_err(Failure::usage)?;
         if held_capacity && !spec.hold_capacity {

@@ -84,7 +84,7 @@ fn parse(command: &str) -> UpdateRequested {
         CliCommand::Start(args) => (args.request, args.operation),
         other => panic!("{other:?}"),
     };
-    let submission = operation.request(&request, &Config::default()).unwrap();
+    let submission = operation.request(&request, None, &Config::default()).unwrap();
     UpdateRequested { by: None, ..submission.request }
 }
 

@@ -10,13 +10,13 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::app::failure::Failure;
-use crate::app::names::update_id;
 use crate::app::request::{Submission, UniqueFields, Waived, finalize, from_document, parse_waiver};
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::duration::{duration, span};
 use crate::cli::args::operation::strategy_parser;
+use crate::cli::args::update::TypedId;
 use crate::config::{Config, text};
-use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::words::list_items;
 use crate::esdb::file;
 use crate::event::window::{check, with_short_names};
@@ -95,8 +95,8 @@ pub struct RequestArgs {
     #[arg(long, value_name = "DIGEST", help_heading = CHECKS)]
     pub plan_digest: Option<String>,
     /// Replace this active update. It ends first, with every node running
-    #[arg(long, value_name = "ID", value_parser = update_id)]
-    pub supersede: Option<UpdateId>,
+    #[arg(long, value_name = "ID", value_parser = TypedId::parse)]
+    pub supersede: Option<TypedId>,
     /// Waive these preflight checks, for one node or all nodes. Requires --why
     #[arg(long, value_name = "CODE[@NODE],…", value_delimiter = ',', requires = "why", value_parser = parse_waiver, help_heading = CHECKS)]
     pub waive: Vec<Waived>,
@@ -280,7 +280,8 @@ fn read_document(path: &Path) -> Result<Value, Failure> {
     Ok(value)
 }
 
-/// Builds a request from `document`, and overrides its fields with the options in `args`, except for its spec.
+/// Builds a request from `document`, and overrides its fields with the options in `args`, except for its spec and
+/// `--supersede`.
 pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<UpdateRequested, Failure> {
     let mut request = from_document(args.cluster.as_deref(), document.unwrap_or(json!({})), &[], config)?;
 
@@ -303,7 +304,6 @@ pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Confi
     }
 
     request.plan_digest = args.plan_digest.clone().or(request.plan_digest);
-    request.supersedes = args.supersede.or(request.supersedes);
     request.on_failure = args.on_failure.or(request.on_failure);
     request.on_silent_node = args.on_silent_node.or(request.on_silent_node);
     request.window = args.window.clone().or(request.window);
@@ -357,8 +357,6 @@ mod tests {
             "--accept-downtime",
             "--plan-digest",
             "9f86d081884c7d65",
-            "--supersede",
-            "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6",
             "--by",
             "ada",
             "--why",
@@ -370,8 +368,7 @@ mod tests {
                 "cluster": "prod", "strategy": "Ec2InstanceTypeUpdate", "targetInstanceType": "m6i.xlarge", "nodes": ["a", "b"],
                 "fallbackTypes": ["m5.large"], "onFailure": "hold", "gates": ["beforeLeader", "eachNode"],
                 "notBefore": "2026-01-31T02:00:00Z", "dwellSeconds": 5.0, "nodeTimeoutSeconds": 900.0, "acceptDowntime": true,
-                "planDigest": "9f86d081884c7d65", "supersedes": "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6",
-                "by": "ada", "why": "x"
+                "planDigest": "9f86d081884c7d65", "by": "ada", "why": "x"
             })
         );
     }

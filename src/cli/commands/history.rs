@@ -4,12 +4,14 @@ use clap::Args;
 use serde_json::json;
 
 use crate::app::failure::Failure;
-use crate::app::names::update_id;
 use crate::app::tracked::no_such_update;
+use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
+use crate::cli::named::Selection;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, print, print_screen};
 use crate::codec::decode;
-use crate::domain::ids::{Revision, UpdateId};
+use crate::config::Config;
+use crate::domain::ids::Revision;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, StoredEvent};
 use crate::update::History;
@@ -24,22 +26,23 @@ use crate::worker::read_all;
 Examples:
   esdb-rollout history
   esdb-rollout history ID --output json | jq 'select(.type == \"CaughtUp\")'")]
+#[command(mut_arg("id", |id| id.help(LATEST_HELP)))]
 pub struct HistoryArgs {
-    /// Update id
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
+    #[command(flatten)]
+    pub update: UpdateArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
 
 /// Prints every event of an update.
-pub async fn run(args: HistoryArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let events = read_all(log, &args.id.stream(), Revision(0))
+pub async fn run(args: HistoryArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let id = Selection::new(args.update, config, log, clock).await?.update().await?;
+    let events = read_all(log, &id.stream(), Revision(0))
         .await
-        .map_err(|e| Failure::from(e).during(format!("reading update {}", args.id)))?;
+        .map_err(|e| Failure::from(e).during(format!("reading update {id}")))?;
     if events.is_empty() {
-        return Err(no_such_update(args.id));
+        return Err(no_such_update(id));
     }
     match args.output {
         Output::Table => {

@@ -7,12 +7,12 @@ use jiff::tz::TimeZone;
 
 use crate::app::done_by::done_by;
 use crate::app::failure::Failure;
-use crate::app::names::update_id;
+use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::named::Selection;
 use crate::cli::output::print::print;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::observe;
-use crate::domain::ids::UpdateId;
 use crate::exit::Exit;
 use crate::ports::EventLog;
 use crate::report::render;
@@ -27,20 +27,21 @@ Times are in UTC. The start and end are also shown in this machine's time zone, 
 
 Example:
   esdb-rollout report ID > update.html")]
+#[command(mut_arg("id", |id| id.help(LATEST_HELP)))]
 pub struct ReportArgs {
-    /// Update id
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
+    #[command(flatten)]
+    pub update: UpdateArgs,
 }
 
 pub(crate) async fn execute(args: ReportArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
     let ClusterPolls { config, clock, .. } = *polls;
+    let id = Selection::new(args.update, config, log, clock).await?.update().await?;
     if std::io::stdout().is_terminal() {
-        let text = format!("the report is an HTML file; redirect it: esdb-rollout report {} > update.html", args.id);
+        let text = format!("the report is an HTML file; redirect it: esdb-rollout report {id} > update.html");
         return Err(Failure::usage(text));
     }
 
-    let observed = observe(log, clock, config, args.id).await?;
+    let observed = observe(log, clock, config, id).await?;
     let poll = polls.during(&observed.tracked).await;
     let mut account = observed.tracked.account_with(&observed.heard, poll.as_ref(), clock);
     if observed.is_led() {

@@ -23,6 +23,7 @@ use crate::cli::args::request::{FROM_HELP, RequestArgs};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::{Delays, announce_after_response, refusal, report_response};
 use crate::cli::follow::{Follow, follow, show_account};
+use crate::cli::named;
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::{Consent, Keyboard};
 use crate::cli::output::print::{note, print};
@@ -104,7 +105,8 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     polls: &ClusterPolls<'_>,
 ) -> Result<Exit, Failure> {
     let ClusterPolls { config, clients, clock } = *polls;
-    let submission = args.operation.request(&args.request, config)?;
+    let superseded = named::superseded(&args.request, config, log, clock).await?;
+    let submission = args.operation.request(&args.request, superseded, config)?;
     let commands = KnownCommands::of_client(config);
     refuse_if_invalid(&submission, &commands, log, clock).await?;
 

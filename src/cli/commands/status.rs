@@ -11,15 +11,16 @@ use clap::{Args, ValueEnum};
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::done_by::done_by;
 use crate::app::failure::Failure;
-use crate::app::names::{cluster_or_only, update_id};
+use crate::app::names::cluster_or_only;
 use crate::app::poll::ClusterClients;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::latest_planned_update;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{queued_notices, unassigned_requests};
 use crate::cli::args::output::JSON_HELP;
+use crate::cli::args::update::{TypedId, UpdateArgs};
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::named::default_update;
+use crate::cli::named::{self, default_update};
 use crate::cli::output::display::ShownWait;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, note_screen, print, print_screen};
@@ -80,9 +81,9 @@ Examples:
   esdb-rollout status ID
   esdb-rollout status --cluster prod --output json", exit::HELP))]
 pub struct StatusArgs {
-    /// Update id [default: the cluster's active or latest update]
-    #[arg(value_name = "ID", value_parser = update_id, conflicts_with = "cluster")]
-    pub id: Option<UpdateId>,
+    /// Update id or a unique prefix [default: the cluster's active or latest update]
+    #[arg(value_name = "ID", value_parser = TypedId::parse)]
+    pub id: Option<TypedId>,
     /// Cluster to show [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
@@ -107,12 +108,18 @@ pub async fn execute(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
+    let mut id = None;
+    if args.id.is_some() || spans_clusters(&args, config) {
+        let typed = UpdateArgs { id: args.id.clone(), cluster: args.cluster.clone() };
+        id = Some(named::Selection::new(typed, config, log, clock).await?.update_to_show().await?);
+    }
+
     let clients = if args.output == StatusOutput::Article { None } else { clients };
     let polls = ClusterPolls { config, clients, clock };
     let sources = Sources { config, polls, log, clock, output: args.output, has_an_update: AtomicBool::default() };
 
     let named = cluster_or_only(args.cluster.as_deref(), config);
-    let (named, selection) = match args.id {
+    let (named, selection) = match id {
         Some(id) => (named.ok(), Selection::Id(id)),
         None => {
             let name = named?;
@@ -130,10 +137,10 @@ pub async fn execute(
         Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster).await,
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
-            let shows_cluster = args.id.is_none() || failure.exit() == Exit::Unreachable;
+            let shows_cluster = id.is_none() || failure.exit() == Exit::Unreachable;
             let name = if shows_cluster { named } else { None };
             // With an id, stdout has that update or nothing.
-            sources.show_cluster(name.as_ref(), args.id.is_none()).await?;
+            sources.show_cluster(name.as_ref(), id.is_none()).await?;
             return Err(failure);
         }
     };

@@ -5,13 +5,13 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::app::failure::Failure;
-use crate::app::names::update_id;
 use crate::cli::args::duration::duration;
 use crate::cli::args::output::JSON_HELP;
+use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
 use crate::cli::follow::{Follow, follow};
+use crate::cli::named::Selection;
 use crate::cli::output::format::Output;
 use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::domain::ids::UpdateId;
 use crate::exit::{self, Exit};
 use crate::ports::EventLog;
 
@@ -30,10 +30,10 @@ Ctrl-C stops watching, but does not stop the update.
 Examples:
   esdb-rollout watch ID
   esdb-rollout watch ID --timeout 2h --output json", exit::HELP))]
+#[command(mut_arg("id", |id| id.help(LATEST_HELP)))]
 pub struct WatchArgs {
-    /// Update id
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
+    #[command(flatten)]
+    pub update: UpdateArgs,
     /// Stop watching after this duration, such as 90, 15m or 2h
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub timeout: Option<Duration>,
@@ -47,6 +47,7 @@ pub struct WatchArgs {
 
 /// Follows an update until it ends or needs attention, and returns its exit code.
 pub async fn execute(args: WatchArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
-    let WatchArgs { id, timeout, stay, output } = args;
-    follow(polls, log, Follow { update: id, timeout, stay, output, events_are_data: true }).await
+    let WatchArgs { update, timeout, stay, output } = args;
+    let update = Selection::new(update, polls.config, log, polls.clock).await?.update().await?;
+    follow(polls, log, Follow { update, timeout, stay, output, events_are_data: true }).await
 }

@@ -3,9 +3,10 @@
 use crate::app::steer::SteeringCommand;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::command_line::CliCommand;
+use crate::cli::commands::steer::ApproveArgs;
+use crate::cli::commands::steer::follow_up::{retry, rollback};
 use crate::cli::commands::steer::interactive::{Control, Outcome};
-use crate::cli::commands::steer::{ApproveArgs, CancelArgs, ResumeArgs};
-use crate::cli::named::Selection;
+use crate::cli::named::{Selection, ShortId};
 use crate::cli::output::keyboard::Keyboard;
 
 /// The requester of a command that [`execute`] handles. With `--yes`, a session leader, as under `ssh -t`, is a script.
@@ -25,16 +26,27 @@ pub(super) fn requester(command: &CliCommand, yes: bool, keyboard: &Keyboard) ->
 }
 
 /// Runs a command that has a [`requester`].
-pub(super) async fn execute(control: &Control<'_>, command: CliCommand, selection: &Selection) -> Outcome {
+pub(super) async fn execute(control: &Control<'_>, command: CliCommand) -> Outcome {
+    let select = async |named| Selection::new(named, control.config, control.log, control.clock).await;
+    let in_progress = async |named| select(named).await?.update_to_control(ShortId::TheOnly).await;
+
     match command {
-        CliCommand::Approve(ApproveArgs { id, answers: None, .. }) if !control.yes => control.approve(id).await,
-        CliCommand::Approve(ApproveArgs { id, answers, .. }) => {
-            control.steer(id, SteeringCommand::Approve, answers).await
+        CliCommand::Approve(ApproveArgs { update, answers: None, .. }) if !control.yes => {
+            control.approve(in_progress(update).await?).await
         }
-        CliCommand::Resume(ResumeArgs { id: Some(id), .. }) => control.resume(id).await,
-        CliCommand::Cancel(CancelArgs { id, .. }) => control.steer(id, SteeringCommand::Cancel, None).await,
-        CliCommand::Retry(args) => control.follow_up(&args.instruction(), selection).await,
-        CliCommand::Rollback(args) => control.follow_up(&args.instruction(selection.has_id), selection).await,
+        CliCommand::Approve(ApproveArgs { update, answers, .. }) => {
+            control.steer(in_progress(update).await?, SteeringCommand::Approve, answers).await
+        }
+        CliCommand::Resume(args) => control.resume(in_progress(args.update).await?).await,
+        CliCommand::Cancel(args) => control.steer(in_progress(args.update).await?, SteeringCommand::Cancel, None).await,
+        CliCommand::Retry(args) => {
+            let selection = select(args.update).await?;
+            control.follow_up(&retry(&selection, args.asked).await?, &selection).await
+        }
+        CliCommand::Rollback(args) => {
+            let selection = select(args.update).await?;
+            control.follow_up(&rollback(&selection, args.in_window, args.asked).await?, &selection).await
+        }
         _ => unreachable!("the caller checks `requester`"),
     }
 }

@@ -1,7 +1,6 @@
 //! Runs the parsed subcommand with the adapters that it needs.
 
 mod control;
-mod selection;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,18 +13,21 @@ use crate::app::failure::Failure;
 use crate::app::first_write::{self, FirstWrite, candidates};
 use crate::app::names::cluster_or_only;
 use crate::app::plan::PlanTarget;
-use crate::app::unknown_cluster::unknown_cluster;
+use crate::app::steer::SteeringCommand;
 use crate::app::validation::KnownCommands;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::global::configuration;
+use crate::cli::args::update::TypedId;
 use crate::cli::args::worker::WorkerArgs;
 use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::cli::commands::apply::notice::Expiry;
+use crate::cli::commands::steer::follow_up;
 use crate::cli::commands::steer::interactive::{Accepted, Control};
 use crate::cli::commands::{
     admin_commands, apply, completions, doctor, freeze, history, list, nodes, notify, plan, policy, probe, projections,
     rehearse, report, setup, sim, start, status, steer, watch, worker,
 };
+use crate::cli::named::{self, Selection};
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::log_format::LogFormat;
 use crate::cli::output::print::{form, note};
@@ -35,13 +37,13 @@ use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::{confirm, require_consent};
 use crate::cli::queries::read_all;
+use crate::cli::service;
 use crate::cli::wire::write_guard::WriteGuard;
 use crate::cli::wire::{
     Adapters, Fleets, add_clusters, build_worker, client, clients, fleet, fleet_failure, fleet_without_prompt, handle,
     identify_own_machine, load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary,
     worker_without_clusters,
 };
-use crate::cli::{named, service};
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::ec2::{CredentialsExpiry, Ec2Fleet};
@@ -65,7 +67,7 @@ pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
 
 /// Runs a subcommand.
 pub(super) async fn execute(
-    CommandLine { mut global, mut command, short_id, cluster, yes }: CommandLine,
+    CommandLine { mut global, mut command, yes }: CommandLine,
     keyboard: Option<Keyboard>,
 ) -> Result<Exit, Failure> {
     let requester = keyboard.as_ref().and_then(|keyboard| control::requester(&command, yes, keyboard));
@@ -90,10 +92,10 @@ pub(super) async fn execute(
     {
         Box::pin(status::clusters::show(&polls, log().await?)).await?;
         if form() == Form::Short {
-            args.id = Box::pin(status::clusters::select(&polls, log().await?)).await?;
-            if args.id.is_none() {
+            let Some(update) = Box::pin(status::clusters::select(&polls, log().await?)).await? else {
                 return Ok(Exit::Usage);
-            }
+            };
+            args.id = Some(TypedId::Complete(update));
         }
     }
 
@@ -104,24 +106,12 @@ pub(super) async fn execute(
         _ => failure,
     };
 
-    let short_id = short_id.or_else(|| selection::implied(&command, config));
-    let selection = named::Selection::new(short_id, cluster.as_deref(), config);
-    if let [only] = &selection.clusters[..]
-        && !selection.has_id
-        && let Some(message) = unknown_cluster(log().await?, &clock, config, only).await.map_err(advise)?
-    {
-        return Err(Failure::usage(message));
-    }
-    if selection::applies_to(&selection, &command) {
-        Box::pin(selection::apply(&selection, &mut command, log().await?, &clock)).await.map_err(advise)?;
-    }
-
     if let Some(keyboard) = &keyboard
         && let Some(asked) = requester
     {
         let log = log().await?;
         let control = Control { keyboard, yes, asked: &asked, config, log, clock: &clock, holder: Default::default() };
-        let Some(accepted) = Box::pin(control::execute(&control, command, &selection)).await.map_err(advise)? else {
+        let Some(accepted) = Box::pin(control::execute(&control, command)).await.map_err(advise)? else {
             return Ok(Exit::Completed);
         };
         expect_offers(true);
@@ -129,6 +119,7 @@ pub(super) async fn execute(
         return with_detached_output(run_accepted(accepted, asked, config, keyboard, clock)).await;
     }
 
+    let select = async |named| Selection::new(named, config, log().await?, &clock).await;
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
         CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
@@ -148,7 +139,7 @@ pub(super) async fn execute(
         CliCommand::Nodes(args) => nodes::run(&args, config, &clock).await,
         CliCommand::Status(args) => status::execute(args, config, Some(&Adapters), log().await?, &clock).await,
         CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
-        CliCommand::History(args) => history::run(args, log().await?, &clock).await,
+        CliCommand::History(args) => history::run(args, config, log().await?, &clock).await,
         CliCommand::List(args) => list::execute(args, config, Some(&Adapters), log().await?, &clock).await,
         CliCommand::Projections(args) => {
             let projections = store_projections(config)?;
@@ -157,22 +148,34 @@ pub(super) async fn execute(
             }
             projections::run(&args, &projections).await
         }
-        CliCommand::Pause(args) => steer::pause(args, log().await?, &clock).await,
+        CliCommand::Pause(args) => {
+            steer::execute(&select(args.update).await?, SteeringCommand::Pause, None, args.asked).await
+        }
+        CliCommand::Resume(args) if args.after_failures => {
+            require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
+            steer::resume_after_failures(args.asked, log().await?, &clock).await
+        }
         CliCommand::Resume(args) => {
             // Repeating this command would make no offer either.
             expect_offers(false);
-            if args.after_failures {
-                require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
-            }
-            steer::resume(args, log().await?, &clock).await
+            let selection = select(args.update).await.map_err(advise)?;
+            steer::execute(&selection, SteeringCommand::Resume, None, args.asked).await.map_err(advise)
         }
-        CliCommand::Cancel(args) => steer::cancel(args, log().await?, &clock).await,
-        CliCommand::Retry(args) => steer::follow_up::execute(&args.instruction(), &[], log().await?, &polls).await,
+        CliCommand::Cancel(args) => {
+            steer::execute(&select(args.update).await?, SteeringCommand::Cancel, None, args.asked).await
+        }
+        CliCommand::Retry(args) => {
+            let instruction = follow_up::retry(&select(args.update).await?, args.asked).await?;
+            follow_up::execute(&instruction, &[], log().await?, &polls).await
+        }
         CliCommand::Rollback(args) => {
-            let instruction = args.instruction(selection.has_id);
-            steer::follow_up::execute(&instruction, &selection.clusters, log().await?, &polls).await
+            let selection = select(args.update).await?;
+            let instruction = follow_up::rollback(&selection, args.in_window, args.asked).await?;
+            follow_up::execute(&instruction, &selection.clusters, log().await?, &polls).await
         }
-        CliCommand::Approve(args) => steer::approve(args, log().await?, &clock).await,
+        CliCommand::Approve(args) => {
+            steer::execute(&select(args.update).await?, SteeringCommand::Approve, args.answers, args.asked).await
+        }
         CliCommand::Worker { args, serve } => run_worker(&args, &serve, config, clock).await,
         CliCommand::Init(args) => admin_commands::init(&args, config, keyboard.as_ref(), &clock).await,
         CliCommand::Grant(args) => admin_commands::grant(&args, config, keyboard.as_ref()).await,
@@ -227,7 +230,8 @@ async fn show_plan(
     log: &EventStoreLog,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
-    let submission = args.operation.request(&args.request, config)?;
+    let superseded = named::superseded(&args.request, config, log, &clock).await?;
+    let submission = args.operation.request(&args.request, superseded, config)?;
     let spec = &submission.request.spec;
     let name = submission.request.cluster.clone();
     let cluster = plan::cluster_of(&submission, config)?;

@@ -2,6 +2,7 @@
 
 use esdb_rollout::cli::watch::{self as watch_command, WatchArgs};
 use esdb_rollout::cli::{ClusterPolls, Output, capture_output};
+use esdb_rollout::cli::{TypedId, UpdateArgs};
 use esdb_rollout::domain::ids::StreamName;
 use esdb_rollout::lifecycle::state::End;
 use esdb_rollout::ports::{Expected, NewEvent};
@@ -188,7 +189,8 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
 
     let Rig { log, clock, update, .. } = &fixture.rig;
     let watch = async || {
-        let args = WatchArgs { id: *update, timeout: None, stay: false, output: Output::Json };
+        let update = UpdateArgs { id: Some(TypedId::Complete(*update)), cluster: None };
+        let args = WatchArgs { update, timeout: None, stay: false, output: Output::Json };
         watch_command::execute(
             args,
             &ClusterPolls { config: &Config::default(), clients: None, clock: &**clock },

@@ -9,6 +9,7 @@ use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::duration::duration;
 use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::request::RequestArgs;
+use crate::cli::args::update::TypedId;
 use crate::cli::args::worker::instance_id;
 use crate::cli::output::format::Output;
 use crate::domain::ids::{InstanceId, UpdateId};
@@ -89,9 +90,9 @@ pub struct ApplyArgs {
     #[arg(long, short)]
     pub(super) yes: bool,
     /// Run this existing update instead of a new one
-    #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = request_options())]
+    #[arg(long, value_name = "ID", value_parser = TypedId::parse, conflicts_with_all = request_options())]
     #[arg(conflicts_with = "recover")]
-    pub(super) update: Option<UpdateId>,
+    pub(super) update: Option<TypedId>,
     /// Request the update under this UUID. If it exists, run it as --update does
     #[arg(long, value_name = "UUID", value_parser = new_id, conflicts_with_all = ["update", "recover"])]
     pub(super) id: Option<UpdateId>,
@@ -117,26 +118,10 @@ impl ApplyArgs {
         let matches = command.try_get_matches_from(["apply"])?;
 
         let mut args = <Self as clap::FromArgMatches>::from_arg_matches(&matches)?;
-        args.update = Some(update);
+        args.update = Some(TypedId::Complete(update));
         args.is_offered = true;
         args.request.asked = asked;
         Ok(args)
-    }
-
-    /// The id of `--update`.
-    #[cfg(feature = "esdb")]
-    pub(crate) fn existing_update(&self) -> Option<UpdateId> {
-        self.update
-    }
-
-    /// Replaces the abbreviated id of `--update` or `--supersede`, which exclude each other.
-    #[cfg(feature = "esdb")]
-    pub(crate) fn resolve_id(&mut self, update: UpdateId) {
-        if self.update.is_some() {
-            self.update = Some(update);
-        } else {
-            self.request.supersede = Some(update);
-        }
     }
 
     /// Who runs this command, for its pauses and resumptions. It includes `--why`, unless a request records that.

@@ -9,6 +9,8 @@ use crate::app::request_differences::differences;
 use crate::app::tracked::Tracked;
 use crate::app::trust::Trust;
 use crate::app::unfinished::{is_same_request, read_if_any_even_without_leader};
+use crate::cli::args::update::UpdateArgs;
+use crate::cli::named::{Selection, superseded};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::event::UpdateRequested;
@@ -24,13 +26,18 @@ pub(crate) enum Task {
 
 impl Task {
     pub async fn read(args: &ApplyArgs, config: &Config, worker: &Worker) -> Result<Self, Failure> {
-        if let Some(update) = args.update {
+        let Worker { log, clock, .. } = worker;
+        if args.update.is_some() {
+            let named = UpdateArgs { id: args.update.clone(), cluster: args.request.cluster.clone() };
+            let update = Selection::new(named, config, &**log, &**clock).await?.update().await?;
             return Ok(Self::Continue(Box::new(read_to_continue(worker, update).await?.existing()?)));
         }
         if args.recover {
             return cluster_or_only(args.request.cluster.as_deref(), config).map(Self::Recover);
         }
-        let submission = args.operation.request(&args.request, config)?;
+
+        let superseded = superseded(&args.request, config, &**log, &**clock).await?;
+        let submission = args.operation.request(&args.request, superseded, config)?;
         only_from::require_a_digest(&args.only_from, &submission.request)?;
         match requested_earlier(worker, args.id, &submission.request).await? {
             Some(tracked) => Ok(Self::Continue(Box::new(tracked))),

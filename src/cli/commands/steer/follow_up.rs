@@ -11,14 +11,14 @@ use crate::app::failure::Failure;
 use crate::app::follow_up::{Resolved, Unresolved, prepare};
 use crate::app::kept_nodes::advice_in_advance;
 use crate::app::names::fresh_id;
-use crate::app::names::update_id;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::Replacement;
 use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::{Delays, report_response};
-use crate::cli::named::{self, ShortId};
+use crate::cli::named::{self, Selection, ShortId};
 use crate::cli::output::print::{form, note, note_screen, print};
 use crate::cli::output::status::run_command;
 use crate::cli::queries::cluster_polls::ClusterPolls;
@@ -86,31 +86,34 @@ Examples:
   esdb-rollout rollback ID --in-window"
 );
 
+const ROLLBACK_ID_HELP: &str =
+    "Update id or a unique prefix [default: the only update in progress, or else the latest resize]";
+
 /// Options of `retry`.
 #[derive(Args, Debug)]
 #[command(after_help = RETRY_HELP)]
+#[command(mut_arg("id", |id| id.help(LATEST_HELP)))]
 pub struct RetryArgs {
-    /// Update ID
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
+    #[command(flatten)]
+    pub update: UpdateArgs,
     /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
 }
 
-impl RetryArgs {
-    pub fn instruction(self) -> Instruction {
-        Instruction { verb: Verb::Retry(self.id), by: self.asked.by, why: self.asked.why }
-    }
+/// The instruction of `retry`.
+pub async fn retry(selection: &Selection<'_>, asked: ByAndWhy) -> Result<Instruction, Failure> {
+    let update = selection.update_to_control(ShortId::Latest).await?;
+    Ok(Instruction { verb: Verb::Retry(update), by: asked.by, why: asked.why })
 }
 
 /// Options of `rollback`.
 #[derive(Args, Debug)]
 #[command(after_help = ROLLBACK_HELP)]
+#[command(mut_arg("id", |id| id.help(ROLLBACK_ID_HELP)))]
 pub struct RollbackArgs {
-    /// Update ID
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
+    #[command(flatten)]
+    pub update: UpdateArgs,
     #[command(flatten)]
     pub asked: ByAndWhy,
     /// Stop nodes only during the update's maintenance window, instead of immediately
@@ -118,12 +121,10 @@ pub struct RollbackArgs {
     pub in_window: bool,
 }
 
-impl RollbackArgs {
-    /// Unless `is_named`, the id is a placeholder.
-    pub fn instruction(self, is_named: bool) -> Instruction {
-        let verb = Verb::Rollback { of: is_named.then_some(self.id), in_window: self.in_window };
-        Instruction { verb, by: self.asked.by, why: self.asked.why }
-    }
+/// The instruction of `rollback`. Without an id, its update is selected when it is resolved.
+pub async fn rollback(selection: &Selection<'_>, in_window: bool, asked: ByAndWhy) -> Result<Instruction, Failure> {
+    let of = if selection.has_id() { Some(selection.update_to_control(ShortId::TheOnly).await?) } else { None };
+    Ok(Instruction { verb: Verb::Rollback { of, in_window }, by: asked.by, why: asked.why })
 }
 
 /// Carries out an instruction. If it names no update, its subject is in one of `clusters`.

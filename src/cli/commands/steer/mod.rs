@@ -18,11 +18,12 @@ use self::advice::Advice;
 use crate::app::append::{already_ended, append_command, review_failures};
 use crate::app::failure::Failure;
 use crate::app::follow_up::irreversibility_notice;
-use crate::app::names::update_id;
 use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for};
 use crate::app::tracked::Tracked;
 use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::args::update::UpdateArgs;
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::named::{Selection, ShortId};
 use crate::cli::output::print::{form, note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
@@ -68,9 +69,8 @@ an update to keep a repeated job from continuing it.
 Example:
   esdb-rollout pause ID --why 'month-end run'")]
 pub struct PauseArgs {
-    /// Update ID
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
+    #[command(flatten)]
+    pub update: UpdateArgs,
     /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
@@ -90,9 +90,8 @@ that it was to replace still ends.
 Example:
   esdb-rollout cancel ID --why 'the wrong type'"))]
 pub struct CancelArgs {
-    /// Update ID
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
+    #[command(flatten)]
+    pub update: UpdateArgs,
     /// The requester and the reason.
     #[command(flatten)]
     pub asked: ByAndWhy,
@@ -115,11 +114,10 @@ Examples:
   esdb-rollout resume ID
   esdb-rollout resume --after-failures --why 'the image was broken'"))]
 pub struct ResumeArgs {
-    /// Update ID
-    #[arg(value_name = "ID", value_parser = update_id, required_unless_present = "after_failures")]
-    pub id: Option<UpdateId>,
+    #[command(flatten)]
+    pub update: UpdateArgs,
     /// Allow workers to start new updates again after consecutive failures
-    #[arg(long, conflicts_with = "id")]
+    #[arg(long, conflicts_with_all = ["id", "cluster"])]
     pub after_failures: bool,
     /// The requester and the reason.
     #[command(flatten)]
@@ -143,9 +141,8 @@ Examples:
   esdb-rollout approve
   esdb-rollout approve ID --answers 42"))]
 pub struct ApproveArgs {
-    /// Update ID
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
+    #[command(flatten)]
+    pub update: UpdateArgs,
     /// Revision of the approval request, as shown by `status`
     #[arg(long, value_name = "REVISION")]
     pub answers: Option<u64>,
@@ -154,29 +151,23 @@ pub struct ApproveArgs {
     pub asked: ByAndWhy,
 }
 
-/// Pauses an update.
-pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Pause, None, args.asked, log, clock).await.map(Advice::show)
+/// Applies a command to the selected update, by default the only one in progress.
+pub async fn execute(
+    selection: &Selection<'_>,
+    command: SteeringCommand,
+    answers: Option<u64>,
+    asked: ByAndWhy,
+) -> Result<Exit, Failure> {
+    let id = selection.update_to_control(ShortId::TheOnly).await?;
+    store(id, command, answers.map(Revision), asked, selection.log, selection.clock).await.map(Advice::show)
 }
 
-/// Resumes a paused update, or allows workers to start new updates after consecutive failures.
-pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    // An omitted ID is parsed as a placeholder.
-    if !args.after_failures
-        && let Some(id) = args.id
-    {
-        return store(id, SteeringCommand::Resume, None, args.asked, log, clock).await.map(Advice::show);
-    }
-
-    let ByAndWhy { by, why } = args.asked;
+/// Allows workers to start new updates after consecutive failures.
+pub async fn resume_after_failures(asked: ByAndWhy, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let ByAndWhy { by, why } = asked;
     review_failures(log, clock, &FailuresReviewed { by, why }).await?;
     note("workers can start new updates again");
     Ok(Exit::Completed)
-}
-
-/// Cancels an update.
-pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Cancel, None, args.asked, log, clock).await.map(Advice::show)
 }
 
 /// Prints a command's revision for scripts.
@@ -257,11 +248,6 @@ fn explain(error: SteeringError, tracked: &Tracked) -> Failure {
             "update {id} is not waiting for approval; check its status: esdb-rollout status {id}"
         )),
     }
-}
-
-/// Grants an approval.
-pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock).await.map(Advice::show)
 }
 
 /// Appends a command, prints its revision, and reports the result.

@@ -14,7 +14,7 @@ use crate::views::plain;
 use crate::views::screen::{Screen, Text};
 
 impl Control<'_> {
-    pub async fn follow_up(&self, instruction: &Instruction, selection: &Selection) -> Outcome {
+    pub async fn follow_up(&self, instruction: &Instruction, selection: &Selection<'_>) -> Outcome {
         let Self { log, clock, .. } = *self;
         let shown = resolve(instruction, &selection.clusters, log, clock).await?;
 
@@ -34,7 +34,7 @@ impl Control<'_> {
             && let Meaning::Submit(follow_up) = &shown.resolution.meaning
         {
             // A follow-up that supersedes nothing is about an update that has ended, and the latest may not be meant.
-            let is_implied = !selection.has_id && follow_up.request.supersedes.is_none();
+            let is_implied = !selection.has_id() && follow_up.request.supersedes.is_none();
             if is_implied && self.is_alone(&follow_up.request.cluster).await {
                 return Err(self.refuse_without_an_id(instruction, &shown, follow_up));
             }
@@ -50,12 +50,12 @@ impl Control<'_> {
     }
 
     /// Whether the command needs an answer. `--yes` replaces any but that to a cancellation.
-    fn asks_first(&self, resolved: &Resolved, selection: &Selection) -> bool {
+    fn asks_first(&self, resolved: &Resolved, selection: &Selection<'_>) -> bool {
         if self.yes {
             return resolved.resolution.only_cancels;
         }
 
-        let is_cluster_implied = !selection.has_id && selection.clusters.len() > 1;
+        let is_cluster_implied = !selection.has_id() && selection.clusters.len() > 1;
         let needs_an_answer = match resolved.resolution.meaning {
             Meaning::Submit(_) => true,
             Meaning::Append(_) if resolved.resolution.only_cancels => true,
@@ -71,14 +71,14 @@ impl Control<'_> {
         }
 
         // A command with an id may be part of a pasted block.
-        needs_an_answer && (!selection.has_id || self.keyboard.is_idle())
+        needs_an_answer && (!selection.has_id() || self.keyboard.is_idle())
     }
 
     async fn question(
         &self,
         instruction: &Instruction,
         resolved: &Resolved,
-        selection: &Selection,
+        selection: &Selection<'_>,
     ) -> Result<Question, Failure> {
         // Input that is already pending may be the rest of a pasted block, and is left for the shell.
         let can_ask = self.can_ask();
@@ -96,7 +96,7 @@ impl Control<'_> {
             let subject = plain(&headline::subject(&resolved.subject, self.clock));
             ("Cancel it".to_owned(), format!("to cancel the {subject}: esdb-rollout cancel {id}"))
         } else {
-            let options = if selection.has_id { "--yes".to_owned() } else { format!("{id} --yes") };
+            let options = if selection.has_id() { "--yes".to_owned() } else { format!("{id} --yes") };
             (self.action(instruction, resolved, preview.has_refusals), format!("to skip the question, add `{options}`"))
         };
         let cause = if self.yes { "--yes does not confirm that" } else { "not confirmed" };
