@@ -19,6 +19,7 @@ pub use self::secret_file::SecretFile;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName};
 use crate::esdb::file;
+use crate::store::protection::StoreTerms;
 
 mod account;
 pub(crate) mod address;
@@ -142,6 +143,8 @@ pub struct Cluster {
     pub fence: bool,
     /// Whether this program may write its first events to the cluster, as its event store or with the write probe.
     pub allow_writes: bool,
+    /// Whether new updates may run although others than operators can write the event store.
+    pub allow_open_store: bool,
     /// The name that the nodes' certificates may cover instead of their addresses.
     pub cluster_dns: Option<String>,
     /// The maximum number of instances of one type for which capacity may be reserved at once.
@@ -217,6 +220,16 @@ impl fmt::Display for Problem {
 pub struct ConfigError {
     /// The errors, in the order in which they were found.
     pub problems: Vec<Problem>,
+}
+
+impl Config {
+    /// For a cluster that is not configured here, the worker judges an open event store.
+    pub fn store_terms(&self, cluster: &ClusterName) -> StoreTerms {
+        match self.clusters.get(cluster) {
+            Some(cluster) => StoreTerms { cluster_has_users: cluster.tls, allows_open_store: cluster.allow_open_store },
+            None => StoreTerms { cluster_has_users: false, allows_open_store: true },
+        }
+    }
 }
 
 impl ConfigError {
@@ -382,6 +395,7 @@ fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
     });
     let fence = section.boolean(reader, "fence").unwrap_or(true);
     let allow_writes = section.boolean(reader, "allow_writes").unwrap_or(false);
+    let allow_open_store = section.boolean(reader, "allow_open_store").unwrap_or(false);
 
     let aws = aws(reader, &mut section);
     let mut nodes = BTreeMap::new();
@@ -403,6 +417,7 @@ fn cluster(reader: &mut ConfigReader, mut section: Section) -> Cluster {
         first_answer_timeout,
         fence,
         allow_writes,
+        allow_open_store,
         cluster_dns,
         max_reserved_places,
         group_access,

@@ -15,6 +15,7 @@ pub use esdb_rollout_core::{codec, domain, event, lease, lifecycle, plan, ports,
 #[cfg(feature = "ec2")]
 pub use esdb_rollout_ec2 as ec2;
 pub use esdb_rollout_esdb as esdb;
+pub use esdb_rollout_store as store;
 pub use esdb_rollout_views as views;
 pub use esdb_rollout_worker as worker;
 
@@ -40,4 +41,5 @@ mod runner;
 pub mod serve;
 
 pub use self::app::admissions::{admissions, supersede_wait};
-pub use self::app::waiting_requests::{missing_worker, rejected_requests};
+pub use self::app::missing_worker::missing_worker;
+pub use self::app::rejected_requests::rejected_requests;

@@ -6,8 +6,8 @@ use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog};
+use crate::store::reads::{is_deleted, read_all, read_recent_admissions};
 use crate::views::why::{Why, awaiting_predecessor, why};
-use crate::worker::{is_deleted, read_all, read_recent_admissions};
 
 /// Reads a cluster's admission stream, which lists its past updates and the active one.
 pub async fn admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, Failure> {

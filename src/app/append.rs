@@ -9,11 +9,16 @@ use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
 use crate::codec::{command_metadata, encode_command};
-use crate::domain::ids::{Revision, StreamName, UpdateId};
+use crate::config::Config;
+use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::event::Event;
+use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent};
+use crate::store::protection::{StoreTerms, protect};
+use crate::store::requests;
+use crate::store::streams::REVIEW_STREAM;
 use crate::views::update_state::UpdateState;
-use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED, reserve};
+use crate::worker::{FailuresReviewed, REVIEWED};
 
 /// Maximum attempts when an append's outcome is unknown or the event store has no leader. Each attempt takes up to 5 s,
 /// so together they outlast one or two elections.
@@ -88,17 +93,41 @@ where
     }
 }
 
-/// Reserves the stream of a new update, and creates it from the encoded request and waivers, in one append.
-pub(crate) async fn append_request(log: &dyn EventLog, update: UpdateId, events: &[NewEvent]) -> Result<(), Failure> {
-    let stream = update.stream();
-    let requesting = async {
-        with_retries(|| reserve(log, update)).await?;
-        with_retries(|| log.append(&stream, Expected::NoStream, events.to_vec())).await
-    };
-    match requesting.await {
-        Ok(_) => Ok(()),
-        Err(error) => Err(Failure::from(error).during(format!("requesting update {update}"))),
+/// Restricts the cluster if this is its first write, which must have consent. Refuses an open event store.
+pub(crate) async fn require_protection(
+    log: &dyn EventLog,
+    cluster: &ClusterName,
+    terms: StoreTerms,
+) -> Result<(), Failure> {
+    match with_retries(|| protect(log, cluster, terms, UpdateId(fresh_id()))).await {
+        Ok(None) => Ok(()),
+        Ok(Some(reason)) => {
+            Err(Failure::refused(format!("nothing was started, because {}", reason.found)).with_remedy(reason.remedy))
+        }
+        Err(error @ AppendError::Denied { .. }) => {
+            Err(Failure::refused(format!("nothing was started, because write access cannot be restricted: {error}"))
+                .with_remedy("for the cause and its fix, run `esdb-rollout doctor`"))
+        }
+        Err(error) => Err(Failure::from(error).during("restricting write access")),
     }
+}
+
+/// Restricts the cluster if this is its first write, for a command that an open event store allows too.
+pub(crate) async fn protect_if_new(log: &dyn EventLog, config: &Config, cluster: &ClusterName) -> Result<(), Failure> {
+    match require_protection(log, cluster, config.store_terms(cluster)).await {
+        Err(failure) if failure.exit() == Exit::Refused => Ok(()),
+        result => result,
+    }
+}
+
+/// Creates the stream of a new update from the encoded request and waivers, and lists it.
+pub(crate) async fn append_request(
+    log: &dyn EventLog,
+    update: UpdateId,
+    cluster: &ClusterName,
+    events: &[NewEvent],
+) -> Result<(), AppendError> {
+    with_retries(|| requests::submit(log, update, cluster, events)).await
 }
 
 /// Appends a command to a running update at exactly the revision that was read, and returns the command's revision.

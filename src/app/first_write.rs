@@ -16,7 +16,8 @@ use crate::config::{Config, relative_if_below};
 use crate::domain::cluster::View;
 use crate::domain::ids::{ADMISSION_PREFIX, Address, CHECKPOINT_STREAM, ClusterName, StreamName, WorkerName};
 use crate::ports::{ClusterAdmin, EventLog, ReadError};
-use crate::worker::{Commands, REVIEW_STREAM, first_gossip, freeze_stream, probe_needs_consent, probe_stream};
+use crate::store::streams::{REVIEW_STREAM, freeze_stream, probe_stream};
+use crate::worker::{Commands, first_gossip, probe_needs_consent};
 
 /// The prefixes of all streams that this program and its projections write. The filter in
 /// docs/how-to/first-resize.md lists them.

@@ -4,7 +4,7 @@ use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
-use crate::app::trust::Trust;
+use crate::app::trust::require_operators;
 use crate::app::{Warn, kept_nodes, recent_updates};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::event::{CancelRequested, Event};
@@ -41,7 +41,7 @@ impl Resolved {
         let alone =
             Self::decide(instruction, vec![subject.clone()], clock).unwrap_or_else(|_| unreachable!("it is named"));
         if matches!(alone.resolution.meaning, Meaning::Submit(_)) {
-            Trust::read(log).await?.require(log, &subject).await?;
+            require_operators(log, &subject).await?;
         }
 
         let is_final = match instruction.verb {

@@ -4,12 +4,12 @@ use crate::app::Warn;
 use crate::app::append::append_event;
 use crate::app::failure::Failure;
 use crate::app::names::configured_clusters;
-use crate::app::standing_workers::{Served, was_served};
-use crate::app::waiting_requests::{Workers, listen_for_workers};
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
+use crate::store::heartbeats::was_served;
+use crate::store::streams::freeze_stream;
+use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, frozen};
 
 /// Refuses a cluster that neither the configuration nor the event store knows, because its freeze would block nothing.
 /// A freeze is urgent, so a failure to find that out is only a warning.
@@ -49,12 +49,7 @@ async fn is_in_store(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterNam
         return Ok(true);
     }
 
-    match was_served(log, cluster).await.map_err(|error| error.to_string())? {
-        Served::Yes => Ok(true),
-        Served::Never => Ok(false),
-        // In a busy event store, the recent events may cover less than the time between two heartbeats.
-        Served::NotRecently => Ok(matches!(listen_for_workers(log, clock, cluster).await?, Workers::Serving)),
-    }
+    was_served(log, cluster, clock.wall()).await.map_err(|error| error.to_string())
 }
 
 /// Records a change freeze. It replaces any freeze that is in effect.

@@ -12,6 +12,7 @@ use crate::domain::reason::{self, Code};
 use crate::event::{Operation, Reason};
 use crate::plan::{Waiver, waiver_refusal};
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::protection::Protection;
 use crate::views::plan::{PlanView, PlannedFreeze};
 use crate::worker::{ClusterHandle, Neighbours, frozen, preview};
 
@@ -65,9 +66,10 @@ async fn build_plan(
     let name = &request.cluster;
     let spec = commands.resolve(&request.spec, name);
     let accepted: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
-    let (preview, freeze, extra_refusal) = tokio::join!(
+    let (preview, freeze, protection, extra_refusal) = tokio::join!(
         preview(cluster, neighbours, log, clock, &spec, request, &accepted),
         frozen(log, name, clock.wall()),
+        Protection::read(log, name),
         extra_check
     );
     let now = clock.wall();
@@ -93,6 +95,11 @@ async fn build_plan(
         }
     }
     refused.extend(waivers.iter().filter_map(waiver_refusal));
+    match protection {
+        Ok(protection) => refused.extend(protection.refusal(name, cluster.store_terms())),
+        // The request repeats this check before it writes.
+        Err(error) => tracing::debug!(%error, "cannot check whether write access is restricted"),
+    }
     if let Some(refusal) = extra_refusal {
         refused.push(refusal);
     }

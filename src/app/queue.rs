@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::app::failure::Failure;
-use crate::app::standing_workers::live_worker;
 use crate::app::tracked::Tracked;
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT};
 use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
@@ -15,6 +14,7 @@ use crate::domain::time::Moment;
 use crate::event::Number;
 use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog};
+use crate::store::heartbeats::standing_workers;
 use crate::views::notice::Notice;
 use crate::views::trouble::LiveObservations;
 use crate::views::update_notices::behind;
@@ -110,16 +110,18 @@ pub async fn queue_wait_in(
         return Ok(Some(why));
     }
 
-    let holder_ahead = ahead.as_ref().and_then(|ahead| ahead.first.state().holder.as_ref());
-    let likely_workers = BTreeSet::from_iter(holder_ahead.map(|holder| &holder.worker));
-    let worker = match live_worker(log, clock, &request.cluster, likely_workers).await {
-        Ok(Some(worker)) => worker,
-        Ok(None) => return Ok(None),
+    let workers = match standing_workers(log, clock.wall()).await {
+        Ok(workers) => workers,
         Err(error) => {
             tracing::debug!(%error, "cannot check whether a worker is running");
             return Ok(None);
         }
     };
+
+    let Some(worker) = workers.into_iter().find(|worker| worker.is_live() && worker.serves(&request.cluster)) else {
+        return Ok(None);
+    };
+    let worker = worker.heartbeat;
 
     let ahead = if worker.clusters.iter().all(|cluster| config.clusters.contains_key(cluster)) {
         ahead

@@ -5,15 +5,18 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::app::append::append_request;
+use crate::app::append::{append_request, require_protection};
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
+use crate::app::trust::is_operators;
 use crate::codec::{command_metadata, encode_command, event_data, put_members};
 use crate::domain::ids::{Address, UpdateId};
 use crate::event::{Event, Reason};
 use crate::lifecycle::state::{End, State};
 use crate::ports::{Clock, ClusterAdmin, EventLog, NewEvent, ReadError};
+use crate::store::protection::StoreTerms;
+use crate::store::requests::list_if_equal;
 use crate::worker::first_gossip;
 
 /// Interval between polls for the worker's response.
@@ -66,12 +69,33 @@ pub(crate) async fn submit(
     update: UpdateId,
     submission: &Submission,
     members: &[Address],
+    terms: StoreTerms,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<(), Failure> {
+    let cluster = &submission.request.cluster;
+    require_protection(log, cluster, terms).await?;
+
     let mut events = encode_request(update, submission, clock)?;
     record_members(&mut events, members);
-    append_request(log, update, &events).await
+    let appended = append_request(log, update, cluster, &events).await;
+    appended.map_err(|error| Failure::from(error).during(format!("requesting update {update}")))
+}
+
+/// Lists a stored request whose requester was interrupted before it did so, if this submission repeats it.
+pub(crate) async fn list_if_repeated(
+    tracked: &Tracked,
+    submission: &Submission,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    if tracked.state().holder.is_some() || tracked.state().end.is_some() || is_operators(log, tracked).await? {
+        return Ok(());
+    }
+
+    let events = encode_request(tracked.update, submission, clock)?;
+    list_if_equal(log, tracked.update, &submission.request.cluster, &events).await?;
+    Ok(())
 }
 
 /// Waits until a request is rejected, planned or delayed, or until `timeout`. Returns the update as last read.

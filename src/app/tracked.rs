@@ -11,12 +11,12 @@ use crate::event::PlannedMember;
 use crate::event::window::{in_words, is_open, next_opening};
 use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::reads::{is_deleted, read_update};
 use crate::update::History;
 use crate::update::follow_up::RecentUpdate;
 use crate::views::progress::Progress;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::views::update_state::UpdateState;
-use crate::worker::{is_deleted, read_update};
 
 /// Maximum number of update streams that one caller reads at a time, because the event store has other clients.
 const CONCURRENT_READS: usize = 16;

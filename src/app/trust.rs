@@ -1,46 +1,46 @@
 //! Tells the updates that an operator requested from those that any database user may have written.
 //!
-//! Workers reject the latter. No command may continue or repeat one either, because an operator would then run a
+//! Workers ignore the latter. No command may continue or repeat one either, because an operator would then run a
 //! request of another user's choice.
 
-use crate::app::admissions::admissions;
+use crate::app::admissions::{admissions, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
-use crate::codec::access::{Restriction, not_reserved};
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::codec::access::not_listed;
 use crate::ports::EventLog;
-use crate::worker::{is_reserved, restriction_if_readable};
+use crate::store::locks::restriction_if_readable;
+use crate::store::requests::is_trusted;
 
-/// The event store's restriction, as read once for any number of updates.
-pub(crate) struct Trust(Option<Restriction>);
-
-impl Trust {
-    pub async fn read(log: &dyn EventLog) -> Result<Self, Failure> {
-        Ok(Self(restriction_if_readable(log).await?))
+/// Whether an update is listed, was admitted, or needs neither. One without a cluster cannot run anyway.
+pub(crate) async fn is_operators(log: &dyn EventLog, tracked: &Tracked) -> Result<bool, Failure> {
+    let Some(cluster) = tracked.cluster() else { return Ok(true) };
+    if !log.has_users().await {
+        return Ok(true);
     }
 
-    /// Whether an update is reserved, was admitted, or needs no reservation.
-    pub async fn covers(&self, log: &dyn EventLog, update: UpdateId, cluster: &ClusterName) -> Result<bool, Failure> {
-        if !self.0.as_ref().is_some_and(|restriction| restriction.requires_reservation(cluster)) {
-            return Ok(true);
-        }
-
-        // The admissions come first, because a takeover must not depend on the list of reservations.
-        if admissions(log, cluster).await?.ever.contains(&update) {
-            return Ok(true);
-        }
-        Ok(is_reserved(log, update).await?)
+    // The admissions come first, because a takeover must not depend on the index.
+    let update = tracked.update;
+    if recent_admissions(log, cluster, 1).await?.active == Some(update) || is_trusted(log, update).await? {
+        return Ok(true);
+    }
+    if tracked.state().holder.is_none() && tracked.state().end.is_none() {
+        return Ok(false);
     }
 
-    /// Refuses an update that is not [covered](Self::covers). One without a cluster cannot run anyway.
-    pub async fn require(&self, log: &dyn EventLog, tracked: &Tracked) -> Result<(), Failure> {
-        let update = tracked.update;
-        let Some(cluster) = tracked.cluster() else { return Ok(()) };
-        if self.covers(log, update, cluster).await? {
-            return Ok(());
-        }
-
-        let reason = not_reserved();
-        Err(Failure::refused(format!("update {update}: {}", reason.found)).with_remedy(reason.remedy))
+    // Earlier releases listed a request only where locks are used.
+    let restriction = restriction_if_readable(log).await?;
+    if !restriction.is_some_and(|restriction| restriction.relies_on_the_index(cluster)) {
+        return Ok(true);
     }
+    Ok(admissions(log, cluster).await?.ever.contains(&update))
+}
+
+/// Refuses an update that is not [an operator's](is_operators).
+pub(crate) async fn require_operators(log: &dyn EventLog, tracked: &Tracked) -> Result<(), Failure> {
+    if is_operators(log, tracked).await? {
+        return Ok(());
+    }
+
+    let reason = not_listed();
+    Err(Failure::refused(format!("update {}: {}", tracked.update, reason.found)).with_remedy(reason.remedy))
 }

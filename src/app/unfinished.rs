@@ -1,12 +1,10 @@
 //! Finds a cluster's unfinished update, and determines whether `apply` may continue it.
 
-use futures::StreamExt;
-
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::failure::Failure;
-use crate::app::tracked::{Tracked, read_many};
-use crate::app::trust::Trust;
-use crate::app::waiting_requests::recent_updates;
+use crate::app::tracked::Tracked;
+use crate::app::trust::is_operators;
+use crate::app::waiting_requests::unassigned_requests;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::UpdateRequested;
 use crate::exit::Exit;
@@ -135,7 +133,7 @@ pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested) -> b
         && tracked.state().request.as_ref().is_some_and(|stored| stored.comparable() == request.comparable())
 }
 
-/// Finds a recent request that no worker has picked up, for the same plan or for any. Such a request is left behind by
+/// Finds a request that no worker has picked up, for the same plan or for any. Such a request is left behind by
 /// `retry` without a worker, or if a process is killed right after submitting it. A worker that is installed later
 /// would pick it up and repeat the update.
 pub(crate) async fn abandoned_request(
@@ -143,19 +141,14 @@ pub(crate) async fn abandoned_request(
     clock: &dyn Clock,
     request: &UpdateRequested,
 ) -> Result<Option<UpdateId>, Failure> {
-    let candidates = recent_updates(log).await?;
-    let mut reads = read_many(log, clock, candidates);
-    while let Some((update, read)) = reads.next().await {
-        // An unreadable update cannot be continued either.
-        let Ok(tracked) = read else { continue };
-
+    let waiting = unassigned_requests(log, clock, std::slice::from_ref(&request.cluster), |_| ()).await?;
+    for tracked in waiting.iter().rev() {
         let state = tracked.state();
-        let is_untouched = state.holder.is_none() && state.end.is_none() && state.cancelled.is_none();
         let digest = state.request.as_ref().and_then(|stored| stored.plan_digest.as_ref());
         let has_same_plan = digest.is_none() || digest == request.plan_digest.as_ref();
-        let is_equal = is_untouched && has_same_plan && is_same_request(&tracked, request);
-        if is_equal && Trust::read(log).await?.covers(log, update, &request.cluster).await? {
-            return Ok(Some(update));
+        let is_equal = state.cancelled.is_none() && has_same_plan && is_same_request(tracked, request);
+        if is_equal && is_operators(log, tracked).await? {
+            return Ok(Some(tracked.update));
         }
     }
     Ok(None)

@@ -3,11 +3,11 @@
 use crate::app::admissions::recent_admissions;
 use crate::app::failure::Failure;
 use crate::app::names::configured_clusters;
-use crate::app::standing_workers::{Served, was_served};
 use crate::app::waiting_requests::unassigned_requests;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
+use crate::store::heartbeats::was_served;
 use crate::views::plain;
 
 /// The message for a cluster that neither the configuration nor the event store knows.
@@ -23,7 +23,7 @@ pub(crate) async fn unknown_cluster(
         || config.clusters.contains_key(cluster)
         || !Box::pin(requests).await?.is_empty()
         || recent_admissions(log, cluster, 1).await?.last.is_some()
-        || matches!(was_served(log, cluster).await, Ok(Served::Yes));
+        || was_served(log, cluster, clock.wall()).await == Ok(true);
     if is_known {
         return Ok(None);
     }

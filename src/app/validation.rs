@@ -12,7 +12,7 @@ use crate::event::{HookNames, Operation, Reason, Run, Spec};
 use crate::plan::{ResolvedSpec, waiver_refusal};
 use crate::ports::{Clock, EventLog};
 use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
-use crate::worker::session::Heartbeats;
+use crate::store::heartbeats::has_no_standing_worker;
 use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec, rollback_dropped};
 
 /// The worker's commands and hooks, as far as this process knows them.
@@ -74,7 +74,7 @@ impl KnownCommands {
             let found = format!("this machine cannot run the command `{command}`: {}", self.missing_program(command)?);
             Reason::of(Code::COMMAND_REFUSED, found, "a command that can run", "see what it needs: esdb-rollout doctor")
         };
-        Heartbeats::new(Some(cluster.clone()), clock.now()).finds_none_recently(log).await.then_some(refusal)
+        has_no_standing_worker(log, cluster, clock.wall()).await.then_some(refusal)
     }
 
     /// Warnings if the spec's command or the cluster's hooks would fail on this machine. They are no refusal, because a

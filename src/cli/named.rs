@@ -8,13 +8,14 @@ use crate::app::names::cluster_named;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::read_even_without_leader;
 use crate::app::unknown_cluster::unknown_cluster;
-use crate::app::waiting_requests::{recent_updates, unassigned_requests};
+use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::args::request::RequestArgs;
 use crate::cli::args::update::{TypedId, UpdateArgs};
 use crate::cli::output::print::{form, note};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog};
+use crate::store::index;
 use crate::views::screen::Form;
 use crate::views::trouble::LiveObservations;
 
@@ -186,7 +187,7 @@ impl ShortId {
                 for cluster in clusters {
                     ids.extend(admissions(log, cluster).await?.ever);
                 }
-                ids.extend(recent_updates(log).await?);
+                ids.extend(index::read_latest(log, index::PAGE - 1).await?.entries.iter().map(|entry| entry.update));
                 if !ids.iter().any(has_prefix) {
                     let unassigned = unassigned_requests(log, clock, clusters, note).await?;
                     ids.extend(unassigned.iter().map(|request| request.update));

@@ -13,7 +13,7 @@ use crate::app::failure::Failure;
 use crate::cli::args::global::Global;
 use crate::config::{Config, DEFAULT_FILE, text};
 use crate::ports::EventLog;
-use crate::worker::checkpoint;
+use crate::store::checkpoint::is_initialised;
 
 const SERVICE_FILE: &str = "/etc/esdb-rollout/esdb-rollout.toml";
 
@@ -54,8 +54,7 @@ pub(super) async fn report_ready(log: Arc<dyn EventLog>) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
 
     let deadline = Instant::now() + STORE_WAIT;
-    let is_initialised = matches!(timeout_at(deadline, checkpoint(&*log)).await, Ok(Ok((_, Some(_)))));
-    if !is_initialised {
+    if timeout_at(deadline, is_initialised(&*log)).await != Ok(Ok(true)) {
         sleep_until(deadline).await;
     }
 

@@ -25,6 +25,7 @@ use crate::ec2::{AwsConfig, CredentialsExpiry, Ec2Fleet, OwnMachine, own_machine
 use crate::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, Projections, StoreConfig};
 use crate::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
 use crate::lifecycle::observed::Policy;
+use crate::notify::ChangeFeed;
 use crate::notify::{Notifier, addressees};
 use crate::ports::{CallClass, ClusterAdmin, EventLog, Fleet, FleetError, SystemClock};
 use crate::worker::{ClusterHandle, Neighbours, NodeMapping, Worker};
@@ -194,8 +195,11 @@ fn unmanaged_handle(cluster: &ClusterName, configured: &Cluster) -> ClusterHandl
 }
 
 /// Builds the notifier for a worker's clusters.
-pub(super) fn notifier(notify: Notify, worker: &Worker) -> Result<Notifier, Failure> {
+pub(super) fn notifier(notify: Notify, worker: &mut Worker) -> Result<Notifier, Failure> {
+    let changes = ChangeFeed::default();
+    worker.log = changes.observe(worker.log.clone());
     Ok(Notifier {
+        changes,
         writer: worker.writer.clone(),
         clusters: worker.clusters.keys().cloned().collect(),
         log: worker.log.clone(),
@@ -372,6 +376,7 @@ fn with_clients(cluster: &Cluster, admin: Arc<dyn ClusterAdmin>, fleet: Arc<dyn 
         },
         admin,
         fleet,
+        allows_open_store: cluster.allow_open_store,
     }
 }
 

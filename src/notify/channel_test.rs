@@ -18,10 +18,8 @@ use super::receiver::NotTaken;
 use crate::codec::{Writer, encode_record};
 use crate::domain::ids::{ClusterName, Revision, StreamName, WorkerName};
 use crate::ports::{AppendError, Clock, EventLog, Expected, StoredEvent};
-use crate::worker::read_all;
-
-/// The stream that all tests share.
-pub(super) const STREAM: &str = "updateWorkerNotifyTest";
+use crate::store::reads::read_all;
+use crate::store::streams::NOTIFY_TEST_STREAM;
 
 /// The type of every event in that stream.
 const EVENT_TYPE: &str = "NotifyTest";
@@ -81,7 +79,7 @@ enum TestEvent {
 }
 
 fn stream() -> StreamName {
-    StreamName(STREAM.to_owned())
+    StreamName(NOTIFY_TEST_STREAM.to_owned())
 }
 
 async fn record(

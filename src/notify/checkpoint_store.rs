@@ -11,7 +11,8 @@ use crate::codec::{Writer, encode_record};
 use crate::domain::ids::{ClusterName, Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::ports::{AppendError, Clock, EventLog, Expected, ReadError, StoredEvent};
-use crate::worker::lock_if_restricted;
+use crate::store::checkpoint::is_initialised;
+use crate::store::locks::lock_own;
 
 /// The prefix of checkpoint streams. Like heartbeat streams and the subscription checkpoint, they are internal to
 /// workers.
@@ -185,12 +186,29 @@ impl CheckpointStore {
         }
     }
 
+    /// Locks the stream if this user may.
+    async fn lock(&self) -> Result<(), AppendError> {
+        // The worker's first write is about to decide whether locks are used.
+        if self.log.has_users().await && !is_initialised(&*self.log).await? {
+            let found = "the event store is not initialised yet".to_owned();
+            return Err(AppendError::Unavailable { stream: self.stream.clone(), found });
+        }
+
+        match lock_own(&*self.log, &self.stream).await {
+            Err(error @ AppendError::Denied { .. }) => {
+                tracing::debug!(%error, "cannot lock the notification checkpoint");
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
     async fn append(&mut self, checkpoint: &Checkpoint) -> Result<(), AppendError> {
         let refused = |found: String| AppendError::Refused { stream: self.stream.clone(), found };
         let event = encode_record(&self.stream, EVENT_TYPE, checkpoint, self.last, &self.writer, self.clock.wall());
         let event = event.map_err(|error| refused(error.to_string()))?;
         if !self.limited {
-            lock_if_restricted(&*self.log, &self.stream).await?;
+            self.lock().await?;
         }
 
         let appended = self.log.append(&self.stream, Expected::after(self.last), vec![event]).await?;

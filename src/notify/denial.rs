@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use crate::app::access::check::test_append;
 use crate::domain::ids::StreamName;
 use crate::domain::time::Moment;
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
+use crate::store::locks::test_append;
 use crate::views::trouble::LiveObservations;
 
 /// How long a denial must last before it is reported. A node that is starting denies access for a few seconds.

@@ -48,7 +48,7 @@ use crate::config::notify::{self as configured, Notify, Occasion, Way};
 use crate::domain::ids::{ClusterName, StreamName};
 use crate::ports::{Clock, EventLog};
 use crate::worker::ClusterHandle;
-use change_feed::ChangeFeed;
+pub use change_feed::ChangeFeed;
 use channel_test::TestResponder;
 use checkpoint_store::CheckpointStore;
 use heartbeat::HeartbeatUrl;
@@ -135,7 +135,7 @@ pub fn addressees(notify: &Notify) -> Result<Vec<Addressee>, NotTaken> {
 
 /// The streams that the notifications of these clusters use.
 pub fn streams<'a>(notify: &Notify, clusters: impl Iterator<Item = &'a ClusterName>) -> Vec<StreamName> {
-    let mut streams = vec![StreamName::from(channel_test::STREAM)];
+    let mut streams = Vec::new();
     for cluster in clusters {
         streams.extend(notify.receivers.iter().map(|receiver| checkpoint_store::stream(cluster, &receiver.name)));
     }
@@ -157,6 +157,8 @@ pub struct Notifier {
     pub addressees: Vec<Addressee>,
     /// The URL to ping every minute while the worker is healthy.
     pub heartbeat: Option<String>,
+    /// It must [observe](ChangeFeed::observe) the worker's event store.
+    pub changes: ChangeFeed,
 }
 
 impl Notifier {
@@ -178,7 +180,7 @@ impl Notifier {
         mut ending: watch::Receiver<bool>,
         successor: Successor,
     ) {
-        let changes = ChangeFeed::new();
+        let changes = self.changes.clone();
         let mut tasks = JoinSet::new();
         for position in 0..self.clusters.len() {
             let notifier = self.clone();

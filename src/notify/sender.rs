@@ -27,10 +27,11 @@ use crate::domain::reason::{QUORUM_LOST, STORE_AWAY, VOTER_DOWN};
 use crate::domain::time::Moment;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
+use crate::store::reads::read_history;
 use crate::views::notice::Notice;
 use crate::views::status::is_of_the_cluster;
 use crate::views::trouble::LiveObservations;
-use crate::worker::{ClusterHandle, ClusterPoller, read_history};
+use crate::worker::{ClusterHandle, ClusterPoller};
 
 /// The interval between checks for a due notification. A notification can become due without a new event.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

@@ -18,8 +18,9 @@ use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::reads::read_all;
 use crate::views::trouble::LiveObservations;
-use crate::worker::{read_all, read_without_leader};
+use crate::worker::read_without_leader;
 
 /// The poll interval during an update. Polls detect an unavailable event store or an unresponsive lease holder.
 const ACTIVE_POLL_INTERVAL: Duration = Duration::from_secs(10);

@@ -20,7 +20,7 @@ pub enum Folder {
     Named(PathBuf),
 }
 
-/// The worker's user, which has the minimum permissions: membership of `$ops` and read access to `$all`.
+/// The worker's user, which has the minimum permissions: membership of `$ops`.
 pub const WORKER: &str = "worker";
 /// The users and their groups: EventStoreDB's two built-in users, [`WORKER`], and an application user without groups.
 const USERS: [(&str, &[&str]); 4] = [("admin", &[ADMINS]), ("ops", &[OPS]), (WORKER, &[OPS]), ("app", &[])];

@@ -39,13 +39,14 @@ pub use simulated_cluster::{
     Stage, StageError, VERSION, world_config,
 };
 
+use crate::app::append::append_request;
 use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
-use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_command, encode_record};
+use crate::codec::{EncodeError, Writer, encode_command};
 use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
-use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, NodeName, StreamName, UpdateId, WorkerName};
+use crate::domain::ids::{Incarnation, NodeName, UpdateId, WorkerName};
 use crate::domain::quorum::Voters;
 use crate::domain::reason::WRITE_GAP;
 use crate::esdb::{ClientConfigError, EventStoreLog, HttpAdmin, ProbeError, Seen};
@@ -55,8 +56,9 @@ use crate::exit::Exit;
 use crate::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
 use crate::lifecycle::observed::Policy;
 use crate::lifecycle::state::{Body, Recorded};
-use crate::ports::{AppendError, Clock, EventLog, Expected, FleetError, ReadError, SystemClock};
+use crate::ports::{AppendError, Clock, EventLog, FleetError, ReadError, SystemClock};
 use crate::sim::model::{Fault, WorldConfig};
+use crate::store::checkpoint;
 use crate::views::canary;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::worker::{ClusterHandle, ClusterPoller, Commands, Limits, StartPoint, Stop, Worker, WorkerError};
@@ -218,15 +220,14 @@ async fn run_update(
 ) -> Result<(Report, UpdateStatus), RehearsalError> {
     let seed = options.sim_options.seed;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
-    // Only the one-time setup runs as admin. The worker has minimal permissions, and the probe has an application's
-    // permissions.
-    let log = EventStoreLog::new(stage.store("rehearsal", "admin"))?;
+    // The worker has minimal permissions, and the probe has an application's permissions.
+    let log = EventStoreLog::new(stage.store("rehearsal", WORKER))?;
     let application = Application::start(stage, clock.clone()).await?;
     let writer = |number| Writer {
         worker: WorkerName(format!("rehearsal-{number}")),
         incarnation: Incarnation(seeded_id(seed, &format!("worker {number}"))),
     };
-    prepare(&log, stage.secrets().is_some(), &writer(1), clock.wall()).await?;
+    prepare(&log).await?;
 
     let proxy =
         options.hooks.then(|| Proxy { clock: Arc::clone(&clock), asides: asides.clone(), state: Mutex::default() });
@@ -360,30 +361,18 @@ fn has_stopped_an_instance(history: &[Recorded]) -> bool {
     })
 }
 
-/// Initialises the event store as `init` does: writes the request checkpoint, and lets the worker's user read `$all`.
-async fn prepare(
-    log: &EventStoreLog,
-    has_users: bool,
-    writer: &Writer,
-    at: jiff::Timestamp,
-) -> Result<(), RehearsalError> {
-    let refused = |source| RehearsalError::Append { what: "the checkpoint", source };
-    let stream = StreamName::from(CHECKPOINT_STREAM);
-    let end = log.end_of_log().await.map_err(|source| RehearsalError::Read { what: "the end of the log", source })?;
-    if let Some(end) = end {
-        let event = encode_record(&stream, CHECKPOINT, &CheckpointMoved::from(end), None, writer, at)?;
-        log.append(&stream, Expected::NoStream, vec![event]).await.map_err(refused)?;
-    }
-    log.set_max_count(&stream, 1).await.map_err(refused)?;
-
-    if has_users {
-        let refused = |source| RehearsalError::Append { what: "the worker's permission to read $all", source };
-        log.let_read_all(WORKER).await.map_err(refused)?;
-    }
-    Ok(())
+/// Initialises an event store without users, as `init` does. With users, the worker's first write does that.
+async fn prepare(log: &EventStoreLog) -> Result<(), RehearsalError> {
+    let initialising = async {
+        if !log.has_users().await {
+            checkpoint::initialise(log).await?;
+            checkpoint::limit(log).await?;
+        }
+        Ok(())
+    };
+    initialising.await.map_err(|source| RehearsalError::Append { what: "the checkpoint", source })
 }
 
-/// Appends the request, as any client of the store would.
 async fn request(options: &Options, log: &EventStoreLog, update: UpdateId) -> Result<(), RehearsalError> {
     let Options { sim_options, spec, .. } = options;
     let request = UpdateRequested {
@@ -412,8 +401,8 @@ async fn request(options: &Options, log: &EventStoreLog, update: UpdateId) -> Re
 
     let id = seeded_id(sim_options.seed, "request");
     let event = encode_command(&request.into(), id, json!({ "$correlationId": update.0 }))?;
-    let sent = log.append(&update.stream(), Expected::NoStream, vec![event]).await;
-    sent.map(drop).map_err(|source| RehearsalError::Append { what: "the request", source })
+    let sent = append_request(log, update, &CLUSTER.into(), &[event]).await;
+    sent.map_err(|source| RehearsalError::Append { what: "the request", source })
 }
 
 async fn cluster_handle(options: &Options, stage: &Stage) -> Result<ClusterHandle, RehearsalError> {
@@ -433,6 +422,7 @@ async fn cluster_handle(options: &Options, stage: &Stage) -> Result<ClusterHandl
         },
         admin: Arc::new(admin),
         fleet: fleet::of(stage).await?,
+        allows_open_store: false,
     })
 }
 

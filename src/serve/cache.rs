@@ -23,12 +23,11 @@ use crate::domain::time::Moment;
 use crate::domain::words::count;
 use crate::event::{Operation, Reason};
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::reads::{is_deleted, read_all, read_update};
 use crate::update::Warning;
 use crate::views::progress::Progress;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
-use crate::worker::{
-    AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, is_deleted, read_all, read_update, read_without_leader,
-};
+use crate::worker::{AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, read_without_leader};
 
 /// Minimum interval between refreshes, regardless of the number of clients.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);

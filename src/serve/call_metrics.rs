@@ -6,13 +6,13 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 
-use crate::app::access::check::UNREACHABLE_REVISION;
 use crate::domain::ids::StreamName;
 use crate::domain::time::Moment;
 use crate::ports::wrapper::{AdminWrapper, Call, CallError, FleetWrapper, Kind, LogWrapper, Response};
 use crate::ports::{
     AppendError, Appended, CallClass, Clock, ClusterAdmin, EventLog, Expected, Fleet, NewEvent, NodeError, ReadError,
 };
+use crate::store::locks::UNREACHABLE_REVISION;
 use crate::worker::{ClusterHandle, Worker};
 
 /// Histogram buckets in seconds, from a read on the local network to the longest timeout.

@@ -16,20 +16,23 @@ use super::ServerState;
 use super::links::link;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
+use crate::app::append::require_protection;
 use crate::app::deleted_id::refuse_if_deleted;
 use crate::app::failure::Failure;
 use crate::app::follow_up::prepare;
 use crate::app::names::fresh_id;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
+use crate::app::start::list_if_repeated;
 use crate::app::start::{await_response, encode_request, gossiped_members, record_members, rejection};
 use crate::app::supersede::{is_planned_later, lasting_refusals};
-use crate::app::trust::Trust;
+use crate::app::tracked::Tracked;
+use crate::app::trust::is_operators;
 use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
-use crate::ports::{AppendError, Expected, NewEvent};
+use crate::ports::{AppendError, NewEvent};
+use crate::store::requests;
 use crate::update::follow_up::FollowUp;
-use crate::worker::reserve;
 
 /// Time to wait for the worker's response. It is short because clients may have short timeouts, and a worker rejects a
 /// request immediately if another update is active.
@@ -126,10 +129,13 @@ pub(super) async fn start(
     // already started.
     let first = server.log.read(&update.stream(), Revision(0), 1).await?;
     if let Some(first) = first.first() {
-        let is_repeated = events.first().is_some_and(|event| event.id == first.id);
-        // Any user can compute that event's id.
-        if is_repeated && Trust::read(&*server.log).await?.covers(&*server.log, update, cluster).await? {
-            return respond(server, update, Duration::ZERO).await;
+        if events.first().is_some_and(|event| event.id == first.id) {
+            // Any user can compute that event's id.
+            let tracked = Tracked::read(&*server.log, &*server.clock, update).await?;
+            list_if_repeated(&tracked, &submission, &*server.log, &*server.clock).await?;
+            if is_operators(&*server.log, &tracked).await? {
+                return respond(server, update, Duration::ZERO).await;
+            }
         }
         return Err(id_in_use(update));
     }
@@ -170,19 +176,15 @@ async fn append(
         record_members(&mut events, &gossiped_members(&*handle.admin, &handle.seeds).await);
     }
 
-    let requesting = async {
-        reserve(&*server.log, update).await?;
-        server.log.append(&update.stream(), Expected::NoStream, events).await
-    };
-    match requesting.await {
-        Ok(_) => respond(server, update, RESPONSE_TIMEOUT).await,
+    require_protection(&*server.log, cluster, server.config.store_terms(cluster)).await?;
+    match requests::submit(&*server.log, update, cluster, &events).await {
+        Ok(()) => respond(server, update, RESPONSE_TIMEOUT).await,
         Err(AppendError::Conflict { .. }) => Err(id_in_use(update)),
         Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => Err(ApiProblem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             error.to_string(),
             format!(
-                "check {}, and send the request again if the update does not exist. Repeating a request with the \
-                 same id starts only one update",
+                "send the request again, and check {}. Repeating a request with the same id starts only one update",
                 path_of(update)
             ),
         )),

@@ -38,7 +38,7 @@ use crate::wait::{MINUTE, eventually};
 #[derive(Parser)]
 #[command(name = "acceptance")]
 struct Options {
-    /// Configuration file with one cluster. With TLS, its users must be admins
+    /// Configuration file with one cluster. With TLS, its users must be in $ops or $admins
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
     /// Instance type that no node has yet

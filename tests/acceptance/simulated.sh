@@ -9,7 +9,7 @@ voters=3
 options=(--speed 5 --just-started)
 while (($# > 0)); do
     if [ "$1" = --tls ]; then
-        options+=(--tls --tls-folder "$work/tls" --tls-user admin)
+        options+=(--tls --tls-folder "$work/tls" --tls-user ops)
     elif [ "$1" = --voters ] && [[ ${2:-} == [3579] ]]; then
         voters=$2
         shift

@@ -1,5 +1,6 @@
 //! Event stores with a restrictive default ACL or stream policies. The tests run the printed commands in a shell.
 
+mod first_write;
 mod operators;
 
 use std::convert::identity;
@@ -20,8 +21,9 @@ use crate::support::all_know_all;
 /// A user whose name needs quoting in a shell.
 const ODD_USER: &str = "-o'neil $(id)";
 /// Each user, with its groups.
-const USERS: [(&str, &[&str]); 7] = [
+const USERS: [(&str, &[&str]); 8] = [
     ("admin", &[ADMINS]),
+    ("ops", &[OPS]),
     ("rollout", &[OPS]),
     (ODD_USER, &[OPS]),
     ("member", &[OPS, "platform"]),
@@ -67,13 +69,13 @@ fn start_with(version: &str, configure: fn(Security) -> Security, atom_pub: bool
     fixture
 }
 
-/// Appends an event without a JSON content type, which the server does not require.
+/// Appends an event. The server requires a JSON content type only of metadata.
 fn append(fixture: &Fixture, stream: &str, event_type: &str, data: &Value) {
     let records = fixture.world().with(|world| world.committed_len());
     let event = ProposedEvent {
         id: Uuid::from_u128(records as u128),
         event_type: event_type.into(),
-        is_json: false,
+        is_json: stream.starts_with("$$"),
         data: data.to_string().into_bytes(),
         metadata: Vec::new(),
     };
@@ -133,13 +135,6 @@ fn setup(fixture: &Fixture, user: &str, options: &str) -> String {
     let output = shell(fixture, &line, 0, &[]);
     fixture.allow_writes(if fixture.exists(FILE) { FILE } else { "my file.toml" });
     output
-}
-
-/// Runs the `init` that `doctor` advises while write access is not restricted.
-#[track_caller]
-fn restrict(fixture: &Fixture, options: &str) -> String {
-    let output = shell(fixture, &format!("{DOCTOR} {options}"), exit::ERROR, &["1 check failed", "not restricted"]);
-    shell(fixture, advice(&output), 0, &[])
 }
 
 /// Checks that `plan` is ready, and that neither it nor `doctor` reports a permission.
@@ -213,6 +208,7 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
     let command = advice(&outputs[0]);
     for output in &outputs {
         assert!(output.contains("the default ACL in $settings denies it"), "{output}");
+        assert!(output.contains("to a group that"), "{output}");
         assert_eq!(advice(output), command, "{output}");
     }
 
@@ -234,13 +230,13 @@ fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
     let both = [ADMINS, "rollout"];
     let acl = json!({ "$r": both, "$w": [ADMINS, "shop", "rollout"], "$d": ADMINS, "$mr": both, "$mw": both });
     assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
-    assert_eq!(last_event(&fixture, "$$$all"), json!({ "$acl": { "$r": ["auditors", "rollout"] } }));
+    assert_eq!(last_event(&fixture, "$$$all"), Value::Null);
     assert_eq!(last_event(&fixture, "$policies"), policies());
 
     // The role `shop` can write too, so the default ACL is not enough.
-    assert!(restrict(&fixture, "").contains("can now control"));
     assert_ready(&fixture, "");
     assert_resizes(&fixture);
+    assert_eq!(last_event(&fixture, "updateWorkerAccess")["method"], "streamAcls");
 }
 
 #[test]
@@ -258,7 +254,7 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
 
     // The server skips an invalid policy, and ignores ACLs.
     append(&fixture, "$policies", "$policy-updated", &json!({ "streamRules": [] }));
-    append(&fixture, "$$$all", "$metadata", &json!({ "$acl": { "$r": "rollout" } }));
+    append(&fixture, "$$updateWorkerReserved", "$metadata", &json!({ "$acl": { "$w": "rollout" } }));
     let before = events(&fixture);
 
     let outputs = [
@@ -290,7 +286,7 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
         ("$settings", ADMINS, ""),
         ("updatedCluster-theirs", "sales", ""),
         ("updates-of-prices", "sales", ""),
-        ("$all", ADMINS, "$r"),
+        ("$all", ADMINS, ""),
         ("$scavenges-1", ADMINS, "$r"),
         ("clusterUpdate-1", "$all", "$r $w"),
         ("clusterUpdate-f1", ADMINS, "$r $w"),
@@ -302,7 +298,7 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
     }
 
     assert_eq!(stored["note"], "kept");
-    restrict(&fixture, "");
+    shell(&fixture, "esdb-rollout init --credentials-file ADMIN.cred", 0, &["can now control"]);
     assert_ready(&fixture, "");
     assert_resizes(&fixture);
 }
@@ -310,13 +306,10 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
 #[test]
 fn each_denied_permission_gets_the_narrowest_advice() {
     let fixture = start(VERSION, identity);
-    // On a default cluster, only `$all` is missing, and an admin lacks nothing but the restriction.
-    let output = setup(&fixture, "root", "");
-    assert!(output.contains("not restricted") && !output.contains("cannot read"), "{output}");
+    // On a default cluster, nothing is missing.
     let output = setup(&fixture, "member", "");
-    assert!(output.contains("cannot read $all, so"), "{output}");
-    assert!(!output.contains("default ACL"), "{output}");
-    shell(&fixture, advice(&output), 0, &["Added user member to the readers of $all.", "is ready"]);
+    assert!(!output.contains("warning"), "{output}");
+    shell(&fixture, "esdb-rollout init", 0, &["is ready", "can now control"]);
     assert_ready(&fixture, "");
 
     // A group is enough, whether the user's access is tested or derived from the rules.
@@ -337,7 +330,6 @@ fn each_denied_permission_gets_the_narrowest_advice() {
     shell(&fixture, DOCTOR, exit::ERROR, &["cannot write the metadata of updateWorker-*, so updates cannot run"]);
     shell(&fixture, advice(output.lines().last().unwrap()), 0, &[]);
     assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": [ADMINS, "member"] } }));
-    restrict(&fixture, "");
     assert_ready(&fixture, "");
 }
 
@@ -386,7 +378,6 @@ fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
 
     shell(&fixture, advice(&output), 0, &[]);
     assert_eq!(last_event(&fixture, "$settings"), json!({ "$userStreamAcl": { "$w": ["shop", ODD_USER] } }));
-    restrict(&fixture, config);
     assert_ready(&fixture, config);
 
     // A wrong password is not blamed on an ACL.
@@ -412,11 +403,10 @@ fn init_finds_policies_that_a_server_option_selects_and_never_assumes_success() 
     assert!(!output.contains("can now"), "{output}");
     assert!(last_event(&fixture, "updateWorkerCheckpoint").is_null(), "{output}");
 
-    // The role `$all` includes a member of `$ops` that has another group too, so only `$all` is denied.
+    // The role `$all` includes a member of `$ops` that has another group too. So it can write, and so can every user.
     append(&fixture, "$policies", "$policy-updated", &policies());
-    let output = shell(&fixture, DOCTOR, exit::ERROR, &["cannot read $all, so"]);
-    assert_eq!(advice(&output), init);
-    shell(&fixture, init, 0, &["the readers of $all in $policies"]);
+    let output = shell(&fixture, "esdb-rollout start --strategy restart", exit::REFUSED, &["allow_open_store"]);
+    shell(&fixture, advice(&output).split('`').next().unwrap(), 0, &["can now control"]);
     assert_ready(&fixture, "");
 
     // A selection that the program does not know is refused.

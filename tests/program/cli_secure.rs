@@ -1,4 +1,4 @@
-//! The commands against `sim --tls`: setup by an admin, refusal of a user without permissions, and no leaked passwords.
+//! The commands against `sim --tls`: the first write, refusal of a user without permissions, and no leaked passwords.
 
 use std::process::Stdio;
 
@@ -28,19 +28,7 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
     assert!(passwords.iter().all(|p| p.len() >= 32), "the passwords are random");
     let admin = credentials("admin");
 
-    // The worker's user cannot read $all until an admin grants it.
-    let (code, _, stderr) = fixture.run(&["init"]);
-    assert_eq!(code, exit::ERROR, "{stderr}");
-    assert!(stderr.contains("--worker-user"), "{stderr}");
-
-    // A worker that starts before the grant waits for it.
-    let early = fixture.command(&["worker", "--name", "w0", "--from-beginning"]).stdout(Stdio::null()).spawn("early");
-    early.wait_for_log("waiting for the event store", 30);
-
-    // A grant needs an admin's credentials, and the name of a user that exists.
-    let (code, _, stderr) = fixture.run(&["init", "--worker-user", "worker"]);
-    assert_eq!(code, exit::ERROR, "{stderr}");
-    assert!(stderr.contains("--credentials-file"), "{stderr}");
+    // A grant needs the name of a user that exists.
     let (code, _, stderr) = fixture.run(&["init", "--worker-user", "$ops", "--credentials-file", &admin]);
     assert_eq!(code, exit::USAGE, "{stderr}");
     assert!(stderr.contains("login name"), "{stderr}");
@@ -49,25 +37,13 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
     assert_eq!(code, exit::REFUSED, "{stderr}");
     assert!(stderr.contains("no user nobody"), "{stderr}");
 
-    // The grant can be previewed and repeated.
-    let grant = ["init", "--worker-user", "worker", "--credentials-file", &admin];
-    let (code, stdout, stderr) = fixture.run(&[&grant[..], &["--dry-run"]].concat());
-    assert_eq!(code, 0, "{stdout}{stderr}");
-    assert!(stdout.contains("Would add user worker to the readers of $all"), "{stdout}{stderr}");
-
-    let (code, stdout, stderr) = fixture.run(&grant);
-    assert_eq!(code, 0, "{stdout}{stderr}");
-    assert!(stdout.contains("User worker can now read $all"), "{stdout}{stderr}");
-
-    let (code, stdout, stderr) = fixture.run(&grant);
-    assert_eq!(code, 0, "{stdout}{stderr}");
-    assert!(stdout.contains("already"), "{stdout}{stderr}");
-
-    early.wait_for_log("worker started", 30);
-    drop(early);
+    // A worker initialises the event store itself.
+    let first = fixture.command(&["worker", "--name", "w0"]).stdout(Stdio::null()).spawn("first");
+    first.wait_for_log("worker started", 30);
+    drop(first);
     let (code, stdout, stderr) = fixture.run(&["init"]);
     assert_eq!(code, 0, "{stdout}{stderr}");
-    assert!(stdout.contains("is already initialised"), "{stdout}{stderr}");
+    assert!(stdout.contains("is already initialised") && stdout.contains("already restricted"), "{stdout}{stderr}");
 
     // A user outside $ops and a wrong password are both refused before any node is touched.
     fixture.write(&credentials("wrong"), "worker:Wr0ng-secret\n");

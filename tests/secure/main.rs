@@ -261,6 +261,7 @@ impl Secure {
             policy: policy(),
             admin: Arc::new(admin),
             fleet: ec2(&self.cluster).await,
+            allows_open_store: false,
         }
     }
 
@@ -460,6 +461,7 @@ async fn a_node_is_contacted_by_host_name_and_matched_by_resolved_address() {
         policy: policy(),
         admin: Arc::new(admin),
         fleet: ec2(&cluster).await,
+        allows_open_store: false,
     };
 
     let surveyed = survey_members(&handle, &Default::default()).await;
@@ -535,7 +537,7 @@ async fn authentication_and_permission_errors_state_their_cause() {
     assert!(matches!(error, ReadError::Denied { .. }), "{error}");
     assert!(note(&error).contains("correct the credentials"), "{error}");
 
-    // Any user can access ordinary streams, but `$all` needs a grant, which only an admin may give.
+    // Any user can access ordinary streams, but only an admin can read `$all`.
     let log = secure.store(secure.ca(), Some(operator_login.clone()));
     log.append(&stream, Expected::NoStream, vec![event(1)]).await.expect("any user may append");
     assert_eq!(log.read(&stream, Revision(0), 10).await.expect("any user may read").len(), 1);
@@ -543,24 +545,17 @@ async fn authentication_and_permission_errors_state_their_cause() {
     assert!(matches!(error, ReadError::Denied { .. }), "{error}");
     assert!(note(&error).contains("access denied"), "{error}");
 
-    let error = log.let_read_all("operator").await.unwrap_err();
+    let error = log.append(&"$settings".into(), Expected::NoStream, vec![event(2)]).await.unwrap_err();
     assert!(matches!(error, AppendError::Denied { .. }), "{error}");
     assert!(note(&error).contains("access denied"), "{error}");
 
     let admin = secure.store(secure.ca(), login("admin", "changeit"));
-    assert!(admin.let_read_all("operator").await.expect("an admin may grant read access"));
-    assert!(!admin.let_read_all("operator").await.expect("an admin may grant read access"), "the grant is idempotent");
-    assert!(admin.let_read_all("worker").await.expect("an admin may grant read access"), "a second user is added");
-
     assert_eq!(admin.has_user("operator").await, Some(true));
     assert_eq!(admin.has_user("nobody").await, Some(false));
     assert_eq!(log.has_user("nobody").await, None, "only an admin may look up users");
 
-    assert!(log.end_of_log().await.expect("read access was granted").is_some());
-    assert!(admin.end_of_log().await.expect("admins keep read access").is_some());
-
-    let metadata = admin.read_last(&StreamName::from("$$$all")).await.expect("metadata").expect("an event");
-    assert_eq!(metadata.data, json!({"$acl": {"$r": ["$admins", "operator", "worker"]}}));
+    assert!(admin.end_of_log().await.expect("an admin may read it").is_some());
+    assert!(log.has_users().await);
 
     let known = [operator_login, worker_login, wrong_login];
     assert_no_secret("an error", &errors, &known);
@@ -587,8 +582,8 @@ async fn denied_subscriptions_are_retried_and_logged_once() {
     }
 
     let log = lines.text();
-    let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("denied the subscription")));
+    let warnings = Vec::from_iter(log.lines().filter(|line| line.contains("denied a subscription")));
     assert_eq!(warnings.len(), 1, "{warnings:#?}");
-    assert!(warnings[0].contains("check the user's password"), "{warnings:#?}");
+    assert!(warnings[0].contains("doctor"), "{warnings:#?}");
     secure.end().await;
 }

@@ -135,6 +135,7 @@ fn notifier(rig: &Rig, worker: &Worker, received: &Arc<Mutex<Vec<Message>>>) -> 
         receiver: Arc::new(CheckingChannel { rig: rig.share(), received: received.clone() }),
     };
     Notifier {
+        changes: Default::default(),
         writer: worker.writer.clone(),
         clusters: vec!["prod".into()],
         log: rig.log.clone(),

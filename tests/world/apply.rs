@@ -21,13 +21,14 @@ use esdb_rollout::cli::apply::{self, ApplyArgs, Foreground, Interrupt};
 use esdb_rollout::cli::capture_output;
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
-use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
+use esdb_rollout::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::event::{CancelRequested, PauseRequested, Reason, ResumeRequested, Run};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::lifecycle::state::State;
 use esdb_rollout::sim::model::{Fault, WorldConfig};
-use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, checkpoint};
+use esdb_rollout::store::checkpoint::Checkpoint;
+use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError};
 use esdb_rollout_core::event::{Operation, Spec};
 use esdb_rollout_rig::{Rig, Truth, quick_world, request, with_group_access};
 use tokio::sync::watch;
@@ -313,7 +314,7 @@ async fn after_a_kill_the_same_command_finishes_the_update_even_if_it_is_interru
 async fn recover_brings_the_node_back_and_touches_no_other() {
     let mut fixture = Fixture::new(vec![]).await;
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
-    assert_eq!(checkpoint(&*fixture.rig.log).await.unwrap(), (None, None), "nothing is written");
+    assert_eq!(Checkpoint::read(&*fixture.rig.log).await.unwrap(), Checkpoint::default(), "nothing is written");
 
     let killed = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
@@ -515,12 +516,10 @@ async fn other_requests_are_left_to_a_standing_worker() {
     assert_eq!(process.result().await, Ok(Exit::Completed));
     assert_eq!(other.read().await.outline(), "UpdateRequested\n");
 
-    // The checkpoint passes the command's own request, but not the other one.
-    let own_request = fixture.rig.log.read(&fixture.rig.update.stream(), Revision(0), 1).await.unwrap()[0].position;
-    let (_, position) = checkpoint(&*fixture.rig.log).await.unwrap();
-    assert!(own_request < position);
-    let other_request = fixture.rig.log.read_last(&other.update.stream()).await.unwrap().unwrap().position;
-    assert!(position < other_request);
+    // The checkpoint passes the command's own request, and holds the other one.
+    let checkpoint = Checkpoint::read(&*fixture.rig.log).await.unwrap().record.unwrap();
+    assert_eq!(checkpoint.waiting, [other.update]);
+    assert_eq!(checkpoint.next_entry, 2);
 
     // A standing worker runs that request.
     let (_worker, _stop) = fixture.rig.spawn(1);

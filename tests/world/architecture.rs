@@ -41,9 +41,10 @@ const LAYERS: &[Layer] = &[
     pure("views", &["domain", "event", "plan", "lifecycle", "update", "lease", "foreground"]),
     layer("ports", &["domain", "lifecycle::action"]),
     layer("codec", &["domain", "event", "plan", "lifecycle", "update", "lease", "ports"]),
+    layer("store", &["domain", "event", "lifecycle", "update", "lease", "codec", "ports"]),
     layer(
         "worker",
-        &["domain", "event", "plan", "lifecycle", "update", "lease", "foreground", "views", "codec", "ports"],
+        &["domain", "event", "plan", "lifecycle", "update", "lease", "foreground", "views", "codec", "ports", "store"],
     ),
     layer("esdb", &["domain", "codec", "ports"]),
     layer("ec2", &["domain", "codec", "ports"]),
@@ -51,7 +52,7 @@ const LAYERS: &[Layer] = &[
     layer("sim", &["domain", "ports"]),
     layer("wire", &["domain", "sim"]),
     layer("exit", &["domain", "event", "plan", "lifecycle", "update", "foreground"]),
-    layer("config", &["domain", "esdb"]),
+    layer("config", &["domain", "esdb", "store"]),
     pure("iam", &["domain"]),
     layer("runner", &["domain", "event", "plan", "lifecycle", "update", "views", "ports", "worker", "config"]),
     layer("report", &["domain", "event", "plan", "lifecycle", "update", "views"]),
@@ -67,6 +68,7 @@ const LAYERS: &[Layer] = &[
             "views",
             "codec",
             "ports",
+            "store",
             "worker",
             "config",
             "app",
@@ -85,6 +87,7 @@ const LAYERS: &[Layer] = &[
             "views",
             "codec",
             "ports",
+            "store",
             "worker",
             "exit",
             "config",
@@ -102,6 +105,7 @@ const LAYERS: &[Layer] = &[
             "views",
             "codec",
             "ports",
+            "store",
             "worker",
             "report",
             "exit",
@@ -154,7 +158,7 @@ impl fmt::Display for Violation {
 }
 
 /// Crates that each form one layer. In `core`, each top-level module is a layer.
-const CRATES: [&str; 6] = ["views", "worker", "esdb", "ec2", "sim", "wire"];
+const CRATES: [&str; 7] = ["views", "store", "worker", "esdb", "ec2", "sim", "wire"];
 
 /// Returns every source file, with a name that starts with its layer, such as `domain/ids.rs`.
 fn sources() -> Vec<(String, PathBuf)> {

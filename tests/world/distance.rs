@@ -12,8 +12,9 @@ use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout_core::update::History;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_store::reads::read_history;
 use esdb_rollout_views::status::Status;
-use esdb_rollout_worker::{ClusterHandle, ClusterPoller, read_history};
+use esdb_rollout_worker::{ClusterHandle, ClusterPoller};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 

@@ -161,6 +161,7 @@ fn documented_defaults_match_the_source() {
         ("clusters.NAME.first_answer_timeout_seconds", first_answer.as_secs_f64().to_string()),
         ("clusters.NAME.fence", cluster.fence.to_string()),
         ("clusters.NAME.allow_writes", cluster.allow_writes.to_string()),
+        ("clusters.NAME.allow_open_store", cluster.allow_open_store.to_string()),
         ("clusters.NAME.auto_scaling_groups", "refuse".to_owned()),
         ("clusters.NAME.max_reserved_places", RESERVED_PLACES.to_string()),
         ("clusters.NAME.nodes.NODE.address_translated", node.address_translated.to_string()),

@@ -13,10 +13,10 @@ use esdb_rollout::event::{CancelRequested, CheckOutcome, Event, RollbackRequeste
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::report::render;
 use esdb_rollout::sim::model::Fault;
+use esdb_rollout::store::reads::read_all;
 use esdb_rollout::views::plan::passed_parts;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
-use esdb_rollout::worker::read_all;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, quick_world, request};
@@ -59,6 +59,7 @@ fn spawn_notifier(rig: &Rig, ending: watch::Receiver<bool>) -> mpsc::UnboundedRe
     let receiver = Arc::new(Forwards(sender));
     let on = [Occasion::Ended].into();
     let notifier = Notifier {
+        changes: Default::default(),
         writer: rig.worker(0).writer,
         clusters: vec!["prod".into()],
         log: rig.log.clone(),

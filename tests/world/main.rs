@@ -16,6 +16,7 @@ mod ec2_reactions;
 mod freeze;
 mod fuzzed;
 mod in_memory;
+mod many_updates;
 mod notify;
 mod planned_later;
 mod projections;

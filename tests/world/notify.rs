@@ -236,6 +236,7 @@ struct Process {
 
 fn notifier(rig: &Rig, writer: &Writer, addressees: Vec<Addressee>) -> Notifier {
     Notifier {
+        changes: Default::default(),
         writer: writer.clone(),
         clusters: vec!["prod".into()],
         log: rig.log.clone(),

@@ -16,9 +16,10 @@ use esdb_rollout::event::{
 use esdb_rollout::exit::Exit;
 use esdb_rollout::lifecycle::state::End;
 use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::store::reads::{read_all, read_history};
 use esdb_rollout::views::article::status_document;
 use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
-use esdb_rollout::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms, read_all, read_history};
+use esdb_rollout::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::{Value, json};
 use tokio::sync::watch;

@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use esdb_rollout::codec::{CHECKPOINT, CheckpointMoved};
-use esdb_rollout::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName, UpdateId};
+use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::event::*;
 use esdb_rollout::lifecycle::state::{End, State};
-use esdb_rollout::ports::{Expected, NewEvent, Position};
+use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::{ExpectedRevision, Fault, Write};
+use esdb_rollout::store::checkpoint::Checkpoint;
+use esdb_rollout::store::reads::read_all;
 use esdb_rollout::supersede_wait;
 use esdb_rollout::views::why::Why;
-use esdb_rollout::worker::{StartPoint, Stop, WorkerError, heir, read_all};
+use esdb_rollout::worker::{StartPoint, Stop, WorkerError, heir};
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
@@ -632,14 +633,12 @@ async fn the_new_requests_conditions_do_not_delay_the_end_of_the_old_update() {
     assert_eq!(truth.check().iter().sum::<u32>(), 1, "only the first update's current node was stopped");
 }
 
-async fn checkpoint_position(rig: &Rig) -> Position {
-    let event = rig.log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await.unwrap().expect("a checkpoint");
-    assert_eq!(event.event_type, CHECKPOINT);
-    Position::from(serde_json::from_value::<CheckpointMoved>(event.data).unwrap())
+async fn held_by_the_checkpoint(rig: &Rig) -> Vec<UpdateId> {
+    Checkpoint::read(&*rig.log).await.unwrap().record.expect("a checkpoint").waiting
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn the_checkpoint_does_not_pass_a_request_that_waits() {
+async fn the_checkpoint_holds_a_request_that_waits() {
     let mut config = quick_world(40);
     // Keep the log growing.
     config.load_bytes_per_second = 2_000_000;
@@ -662,9 +661,7 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
         tokio::time::sleep(Duration::from_secs(6)).await;
     }
 
-    let request_position = rig.log.read_last(&next.update.stream()).await.unwrap().unwrap().position.unwrap();
-    let at = checkpoint_position(&rig).await;
-    assert!(at < request_position, "{at:?} is past the request at {request_position:?}");
+    assert_eq!(held_by_the_checkpoint(&rig).await, [next.update]);
 
     worker.abort();
     rig.world.with(|w| w.cease_faults());
@@ -674,14 +671,7 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     next.until_end(LIMIT).await;
     assert_handover(&rig, &next).await;
 
-    // The checkpoint advances once the request has been admitted.
-    let other = another(&rig, 0x2000);
-    tokio::time::sleep(Duration::from_secs(15)).await;
-    other.append(request_with(json!({ "dwellSeconds": -1 })).into(), 0x2000).await;
-
-    other.until_end(LIMIT).await;
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    assert!(checkpoint_position(&rig).await > request_position);
+    assert_eq!(held_by_the_checkpoint(&rig).await, []);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

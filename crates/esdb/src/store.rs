@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use eventstore::{AppendToStreamOptions, Client, EventData, ExpectedRevision, ReadAllOptions, StreamPosition};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared, select_ok};
-use serde_json::{Map, Value};
-use tokio::sync::mpsc;
+use serde_json::Value;
+use tokio::sync::{OnceCell, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use uuid::Uuid;
@@ -22,6 +22,7 @@ use super::events::{drain, read_stream, stream_options, to_crate, to_event_data}
 use super::node_reads::NodeReader;
 use super::renewable_client::{Generation, RenewableClient};
 use super::seeds::Seeds;
+use super::subscription::Source;
 use super::{diagnosis, subscription, users};
 use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
@@ -49,6 +50,8 @@ const ATTEMPTS_PER_CLIENT: u32 = 5;
 /// The number of attempts for a denied call. A starting node denies users that it cannot look up yet. Such denials
 /// either stop within half a second, or last so long that the caller must handle the wait.
 const DENIED_TRIES: u32 = 4;
+/// How long a denial of `$all` is returned without a call, because each denial is a warning in the server's log.
+const LOG_DENIAL_KEPT: Duration = Duration::from_secs(10 * 60);
 /// The number of events per page of [`EventLog::read_back`]: typically 0.5 MB, which fits well within one attempt.
 const PAGE: usize = 500;
 /// A page ends early after this many bytes, or after `PAGE_TIME`, because events can be megabytes each.
@@ -79,6 +82,8 @@ impl EventStoreLog {
                 node_reader,
                 target,
                 diagnosis: Mutex::default(),
+                has_users: OnceCell::new(),
+                log_denial: Mutex::default(),
             }),
         })
     }
@@ -102,11 +107,6 @@ impl EventStoreLog {
         users::supports_policies(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
     }
 
-    /// False only if the server is known to run without authentication.
-    pub async fn has_users(&self) -> bool {
-        users::has_users(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
-    }
-
     /// Whether the user name or password is wrong. Reads and appends report that like a missing permission.
     pub async fn rejects_credentials(&self) -> bool {
         users::rejects_credentials(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
@@ -127,6 +127,9 @@ struct LeaderCalls {
     clients: Arc<RenewableClient>,
     node_reader: NodeReader,
     diagnosis: Mutex<Option<WeakShared<Diagnosis>>>,
+    has_users: OnceCell<bool>,
+    /// The last denial of `$all`, and its time.
+    log_denial: Mutex<Option<(Instant, ReadError)>>,
 }
 
 /// Describes a TLS or credentials problem, if there is one.
@@ -310,16 +313,27 @@ impl LeaderCalls {
         max: usize,
         deadline: Instant,
     ) -> Result<Vec<StoredEvent>, ReadError> {
+        let last_denial = self.log_denial.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if let Some((denied_at, denial)) = last_denial
+            && denied_at.elapsed() < LOG_DENIAL_KEPT
+        {
+            return Err(denial);
+        }
+
         let mut options = ReadAllOptions::default().position(from).backwards().max_count(max);
         if let Some(credentials) = self.credentials() {
             options = options.authenticated(credentials);
         }
 
-        self.read_with_retries("$all", deadline, |client| {
+        let reading = self.read_with_retries("$all", deadline, |client| {
             let options = options.clone();
             async move { drain(client.read_all(&options).await?, PAGE_BYTES, PAGE_TIME).await }
-        })
-        .await
+        });
+        let read = reading.await;
+        if let Err(denial @ ReadError::Denied { .. }) = &read {
+            *self.log_denial.lock().unwrap_or_else(PoisonError::into_inner) = Some((Instant::now(), denial.clone()));
+        }
+        read
     }
 
     /// See [`EventLog::append`].
@@ -505,30 +519,6 @@ where
     })
 }
 
-/// Adds a user to the read ACL in a stream's metadata, and returns whether that changed it. A new ACL keeps `$admins`,
-/// the default for system streams.
-fn add_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
-    let acl = metadata.entry("$acl".to_owned()).or_insert_with(|| Value::Object(Map::new()));
-    if !acl.is_object() {
-        *acl = Value::Object(Map::new());
-    }
-    let Value::Object(acl) = acl else { return false };
-
-    let mut readers: Vec<String> = match acl.get("$r") {
-        Some(Value::String(one)) => vec![one.clone()],
-        Some(Value::Array(several)) => several.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
-        Some(Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_)) | None => vec!["$admins".to_owned()],
-    };
-    // The role `$all` means every user.
-    if readers.iter().any(|r| r == user || r == "$all") {
-        return false;
-    }
-
-    readers.push(user.to_owned());
-    acl.insert("$r".to_owned(), Value::from(readers));
-    true
-}
-
 fn out_of_time(last: Option<Failed>, unknown: Option<String>) -> CallFailure {
     let verdict = last.unwrap_or_else(|| Fault::NotConnected("the connection timed out".into()).verdict());
     CallFailure { verdict, unknown }
@@ -627,7 +617,12 @@ impl EventLog for EventStoreLog {
 
     async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed> {
         let prefixes = prefixes.iter().map(ToString::to_string).collect();
-        subscription::start(self.calls.clients.clone(), self.calls.credentials(), from, prefixes)
+        subscription::start(self.calls.clients.clone(), self.calls.credentials(), Source::Log { from, prefixes })
+    }
+
+    async fn subscribe_to_stream(&self, stream: &StreamName, from: Revision) -> mpsc::Receiver<Feed> {
+        let source = Source::Stream { stream: stream.clone(), from };
+        subscription::start(self.calls.clients.clone(), self.calls.credentials(), source)
     }
 
     async fn set_max_count(&self, stream: &StreamName, max_count: u64) -> Result<bool, AppendError> {
@@ -642,8 +637,15 @@ impl EventLog for EventStoreLog {
             .await
     }
 
-    async fn let_read_all(&self, user: &str) -> Result<bool, AppendError> {
-        self.calls.change_metadata(&StreamName::from("$all"), |metadata| add_reader(metadata, user)).await
+    async fn has_users(&self) -> bool {
+        let LeaderCalls { target, clients, has_users, .. } = &*self.calls;
+        // A server with users denies a client without any.
+        if !target.tls && target.credentials.is_none() {
+            return false;
+        }
+
+        let asking = || async { users::has_users(clients.seeds().nodes(), &target.hosts).await.ok_or(()) };
+        has_users.get_or_try_init(asking).await.copied().unwrap_or(target.tls)
     }
 
     async fn has_user(&self, name: &str) -> Option<bool> {

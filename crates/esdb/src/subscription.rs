@@ -1,4 +1,4 @@
-//! A subscription to `$all` that reconnects indefinitely.
+//! A subscription to `$all` or to a stream that reconnects indefinitely.
 //!
 //! The `eventstore` crate's subscription cannot be cancelled and resumed, spins forever when the server ends it with
 //! OK, stays on a dead node, and does not detect a network partition. Each attempt therefore gets its own thread,
@@ -12,7 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use eventstore::{
-    Client, ClientSettings, StreamPosition, SubscribeToAllOptions, SubscriptionEvent, SubscriptionFilter,
+    Client, ClientSettings, Credentials, StreamPosition, SubscribeToAllOptions, SubscribeToStreamOptions, Subscription,
+    SubscriptionEvent, SubscriptionFilter,
 };
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -22,6 +23,7 @@ use tracing::{Dispatch, Event, Level, Metadata};
 use super::error::Effect;
 use super::events::to_stored_event;
 use super::renewable_client::{RenewableClient, backoff};
+use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::{Feed, Position, StartFrom, StoredEvent};
 
 /// The idle time after which the subscription reconnects. On a node that has lost leadership, a subscription can stay
@@ -40,6 +42,13 @@ const QUEUE: usize = 64;
 /// takes milliseconds.
 const WINDOW: u32 = 500;
 const DENIAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What a subscription delivers, and where its next attempt starts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Source {
+    Log { from: StartFrom, prefixes: Vec<String> },
+    Stream { stream: StreamName, from: Revision },
+}
 
 /// A message from one subscription attempt.
 enum Item {
@@ -65,40 +74,32 @@ impl Denials {
         }
 
         *logged_at = Some(Instant::now());
-        tracing::warn!(
-            text,
-            "the event store denied the subscription to $all, so new requests are not seen: check the user's \
-             password, or else an admin must grant it read permission (`esdb-rollout init --worker-user`)"
-        );
+        tracing::warn!(text, "the event store denied a subscription, so new requests wait; run `esdb-rollout doctor`");
     }
 }
 
 /// Starts a subscription; it ends when the receiver is dropped.
 pub(super) fn start(
     clients: Arc<RenewableClient>,
-    credentials: Option<eventstore::Credentials>,
-    from: StartFrom,
-    prefixes: Vec<String>,
+    credentials: Option<Credentials>,
+    source: Source,
 ) -> mpsc::Receiver<Feed> {
     let (out, feed) = mpsc::channel(QUEUE);
-    tokio::spawn(async move {
-        let options = |from| options(from, &prefixes, credentials.clone());
-        supervise(&clients, options, from, &out).await;
-    });
+    tokio::spawn(async move { supervise(&clients, credentials, source, &out).await });
     feed
 }
 
 async fn supervise(
     clients: &RenewableClient,
-    options: impl Fn(StartFrom) -> SubscribeToAllOptions,
-    mut from: StartFrom,
+    credentials: Option<Credentials>,
+    mut source: Source,
     out: &mpsc::Sender<Feed>,
 ) {
     let mut failures = 0;
     let mut known = clients.connected_settings().await;
     loop {
         let started = Instant::now();
-        let why = attempt(clients, known.take(), &options, &mut from, out).await;
+        let why = attempt(clients, known.take(), credentials.clone(), &mut source, out).await;
         if out.is_closed() {
             return;
         }
@@ -116,18 +117,18 @@ async fn supervise(
     }
 }
 
-/// Runs one attempt, forwarding its items and advancing `from`. Returns the reason why it ended. Without `known`
+/// Runs one attempt, forwarding its items and advancing `source`. Returns the reason why it ended. Without `known`
 /// settings, it finds the leader first.
 async fn attempt(
     clients: &RenewableClient,
     known: Option<ClientSettings>,
-    options: &impl Fn(StartFrom) -> SubscribeToAllOptions,
-    from: &mut StartFrom,
+    credentials: Option<Credentials>,
+    source: &mut Source,
     out: &mpsc::Sender<Feed>,
 ) -> String {
     let mut retirements = clients.retirements();
     let (sender, mut items) = mpsc::channel(QUEUE);
-    let options = options(*from);
+    let request = Request { source: source.clone(), credentials };
     let settings = match known {
         Some(settings) => settings,
         None => match tokio::try_join!(clients.seeds().settings(), clients.seeds().check_redirect()) {
@@ -138,7 +139,7 @@ async fn attempt(
 
     let denials = clients.denials();
     let pump = std::thread::Builder::new().name("esdb-subscription".to_owned());
-    if let Err(error) = pump.spawn(move || run_pump(settings, options, &denials, sender)) {
+    if let Err(error) = pump.spawn(move || run_pump(settings, request, &denials, sender)) {
         return format!("cannot start the subscription's thread: {error}");
     }
 
@@ -156,20 +157,24 @@ async fn attempt(
         };
         time_limit = IDLE_TIMEOUT;
 
-        let to_forward = match item {
-            Item::Ended(why) => return why,
-            Item::Confirmed => None,
-            Item::CaughtUp => Some(Feed::CaughtUp),
-            Item::Checkpoint(position) => {
+        let to_forward = match (item, &mut *source) {
+            (Item::Ended(why), _) => return why,
+            (Item::Confirmed, _) | (Item::Checkpoint(_), Source::Stream { .. }) => None,
+            (Item::CaughtUp, _) => Some(Feed::CaughtUp),
+            (Item::Checkpoint(position), Source::Log { from, .. }) => {
                 let is_new = advance(from, position);
                 is_new.then_some(Feed::Looked(position))
             }
-            Item::Event(event) => {
+            (Item::Event(event), Source::Log { from, .. }) => {
                 let Some(position) = event.position else {
                     return format!("event {} of {} has no position", event.revision, event.stream);
                 };
                 let is_new = advance(from, position);
                 is_new.then_some(Feed::Event(*event))
+            }
+            (Item::Event(event), Source::Stream { from, .. }) => {
+                *from = event.revision.next();
+                Some(Feed::Event(*event))
             }
         };
         if let Some(feed) = to_forward
@@ -192,11 +197,36 @@ fn advance(from: &mut StartFrom, to: Position) -> bool {
     forwards
 }
 
-fn options(
-    from: StartFrom,
-    prefixes: &[String],
-    credentials: Option<eventstore::Credentials>,
-) -> SubscribeToAllOptions {
+/// The request of one attempt.
+struct Request {
+    source: Source,
+    credentials: Option<Credentials>,
+}
+
+impl Request {
+    async fn send(self, client: &Client) -> Subscription {
+        match self.source {
+            Source::Log { from, prefixes } => {
+                client.subscribe_to_all(&log_options(from, &prefixes, self.credentials)).await
+            }
+            Source::Stream { stream, from } => {
+                client.subscribe_to_stream(stream.0, &stream_options(from, self.credentials)).await
+            }
+        }
+    }
+}
+
+fn stream_options(from: Revision, credentials: Option<Credentials>) -> SubscribeToStreamOptions {
+    // The server starts after the given revision.
+    let position = from.0.checked_sub(1).map_or(StreamPosition::Start, StreamPosition::Position);
+    let options = SubscribeToStreamOptions::default().start_from(position);
+    match credentials {
+        Some(credentials) => options.authenticated(credentials),
+        None => options,
+    }
+}
+
+fn log_options(from: StartFrom, prefixes: &[String], credentials: Option<Credentials>) -> SubscribeToAllOptions {
     let position = match from {
         StartFrom::Beginning => StreamPosition::Start,
         StartFrom::After(p) => StreamPosition::Position(eventstore::Position { commit: p.commit, prepare: p.prepare }),
@@ -213,14 +243,14 @@ fn options(
 }
 
 /// The body of one attempt's thread.
-fn run_pump(settings: ClientSettings, options: SubscribeToAllOptions, denials: &Denials, sender: mpsc::Sender<Item>) {
+fn run_pump(settings: ClientSettings, request: Request, denials: &Denials, sender: mpsc::Sender<Item>) {
     let ended = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Err(error) => format!("cannot start the subscription's runtime: {error}"),
         Ok(runtime) => {
             let guard = Dispatch::new(SpinGuard { inner: tracing::dispatcher::get_default(Clone::clone) });
             let pumped = catch_unwind(AssertUnwindSafe(|| {
                 tracing::dispatcher::with_default(&guard, || {
-                    runtime.block_on(pump(settings, options, denials, &sender))
+                    runtime.block_on(pump(settings, request, denials, &sender))
                 })
             }));
             runtime.shutdown_background();
@@ -233,19 +263,14 @@ fn run_pump(settings: ClientSettings, options: SubscribeToAllOptions, denials: &
     }
 }
 
-async fn pump(
-    settings: ClientSettings,
-    options: SubscribeToAllOptions,
-    denials: &Denials,
-    sender: &mpsc::Sender<Item>,
-) -> String {
+async fn pump(settings: ClientSettings, request: Request, denials: &Denials, sender: &mpsc::Sender<Item>) -> String {
     let client = match Client::with_runtime_handle(tokio::runtime::Handle::current(), settings) {
         Ok(client) => client,
         Err(error) => return error.to_string(),
     };
 
     // The client's own retry options are not used, because they stay on a dead node or give up after a second.
-    let mut subscription = client.subscribe_to_all(&options).await;
+    let mut subscription = request.send(&client).await;
     loop {
         SPINS.set(0);
         // `next_subscription_event` is not cancel-safe, but it is cancelled only when the attempt ends.

@@ -76,11 +76,11 @@ pub(super) async fn supports_policies(nodes: &HttpAdmin, hosts: &[Address]) -> b
     version.is_none() || version >= ServerVersion::parse("24.10")
 }
 
-/// False only if the server is known to run in insecure mode, in which it ignores ACLs.
-pub(super) async fn has_users(nodes: &HttpAdmin, hosts: &[Address]) -> bool {
-    let Some(body) = first_response(nodes, hosts, "/info").await else { return true };
-    let info: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-    info["authentication"]["type"] != "insecure"
+/// False if the server runs in insecure mode, in which it ignores ACLs. `None` if no node responds.
+pub(super) async fn has_users(nodes: &HttpAdmin, hosts: &[Address]) -> Option<bool> {
+    let body = first_response(nodes, hosts, "/info").await?;
+    let info: serde_json::Value = serde_json::from_slice(&body).ok()?;
+    Some(info["authentication"]["type"] != "insecure")
 }
 
 /// Whether the event store rejects the client's user name or password. A node that is starting rejects every user, so

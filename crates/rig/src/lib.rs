@@ -10,6 +10,7 @@ pub mod seeded;
 mod snapshot;
 pub mod tap;
 mod truth;
+pub mod users;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -166,6 +167,7 @@ impl Rig {
             },
             admin: self.admin.clone(),
             fleet: self.monitor.check_stops(self.fleet.clone()),
+            allows_open_store: false,
         };
         Worker {
             writer: Writer {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::lifecycle::state::Recorded;
-use esdb_rollout_worker::read_update;
+use esdb_rollout_store::reads::read_update;
 use tokio::time::{Instant, sleep};
 
 use super::{Rig, Snapshot};

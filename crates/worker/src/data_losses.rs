@@ -5,7 +5,7 @@ use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::ClusterName;
 use crate::plan::ResolvedSpec;
 use crate::ports::{EventLog, ReadError};
-use crate::store::{RECENT_UPDATES, UNTIMED, fold_aggregate, read_recent_admissions};
+use crate::store::reads::{RECENT_UPDATES, UNTIMED, fold_aggregate, read_recent_admissions};
 
 /// Adds the losses to `spec`, unless it has them already.
 pub(crate) async fn load_data_losses(spec: &mut ResolvedSpec, cluster: &ClusterName, log: &dyn EventLog) {

@@ -5,9 +5,10 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::free_text;
-use crate::domain::ids::{ClusterName, Revision, StreamName};
+use crate::domain::ids::{ClusterName, Revision};
 use crate::event::window::date;
 use crate::ports::{EventLog, ReadError};
+use crate::store::streams::freeze_stream;
 use crate::views::quoted;
 
 /// The event type of a [`Freeze`].
@@ -62,11 +63,6 @@ impl Thaw {
     pub fn new(by: Option<String>, why: Option<String>) -> Self {
         Self { by, why }
     }
-}
-
-/// The stream whose last event determines whether the cluster is frozen.
-pub fn freeze_stream(cluster: &ClusterName) -> StreamName {
-    StreamName::from(format!("frozenCluster-{cluster}").as_str())
 }
 
 /// Returns the cluster's active freeze. If the freeze event cannot be decoded, the cluster stays frozen until an

@@ -23,13 +23,13 @@ use super::perform::perform;
 use super::scope::Scope;
 use super::sleep_watch::{ClockJump, ClockReading, SleepWatch};
 use super::slots::WorkerSlots;
-use super::store::read_longest_copy;
 use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
 use crate::domain::ids::ClusterName;
 use crate::domain::instance::{FENCE_TAG, FenceValue, Instance};
 use crate::lifecycle::action::Call;
 use crate::lifecycle::limits::RECOVERY_START_AFTER;
 use crate::ports::{FleetError, Wanted};
+use crate::store::reads::read_longest_copy;
 use crate::update::{StoppedInstances, has_leftover_tag};
 
 /// The interval between checks.

@@ -18,11 +18,15 @@ use crate::last_error::LastError;
 use crate::lease::{Elders, HEARTBEAT_EVERY};
 use crate::lifecycle::limits::ACT_WINDOW;
 use crate::lifecycle::state::round_ms;
-use crate::locks::lock_if_restricted;
 use crate::ports::{AppendError, Expected, StoredEvent};
+use crate::store::heartbeats::heartbeat_of;
+use crate::store::locks::lock_own;
 
-/// How often the heartbeat stream's lock is checked, because an admin may run `init` while the worker is running.
+/// How often the heartbeat stream's lock is checked, because an operator may run `init` while the worker is running.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The interval after the lock was denied twice in a row. Each denial is a warning in the server's log.
+const DENIED_LOCK_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// Write failures that last this long count as an outage. Shorter ones are assumed to be leader elections.
 const OUTAGE_AFTER: Duration = Duration::from_secs(30);
@@ -32,12 +36,6 @@ const MIN_PAUSE: Duration = Duration::from_millis(500);
 
 /// The number of heartbeat ids to remember: five hours' worth, since a leader may hang for that long.
 const MAX_REMEMBERED_IDS: usize = 4096;
-
-/// Decodes a stored heartbeat.
-pub(super) fn heartbeat_of(stored: Option<&StoredEvent>) -> Option<WorkerHeartbeat> {
-    let stored = stored.filter(|stored| stored.event_type == HEARTBEAT)?;
-    from_value(stored.data.clone()).ok()
-}
 
 /// The worker's previous incarnations, and how long each had been unresponsive when this heartbeat was written.
 pub(super) fn previous_incarnations(stored: Option<&StoredEvent>) -> Elders {
@@ -121,8 +119,9 @@ struct OwnHeartbeats {
     in_time: bool,
     /// Whether setting the stream's `$maxCount` has succeeded, or failed permanently.
     is_limited: bool,
-    /// When the stream was last found to be locked, or to need no lock.
-    lock_checked: Option<Moment>,
+    /// When the stream's lock is checked again.
+    lock_check_due: Moment,
+    was_lock_denied: bool,
 }
 
 impl OwnHeartbeats {
@@ -149,7 +148,8 @@ impl OwnHeartbeats {
             is_acknowledged: false,
             in_time: false,
             is_limited: false,
-            lock_checked: None,
+            lock_check_due: Moment::default(),
+            was_lock_denied: false,
         }
     }
 
@@ -167,17 +167,33 @@ impl OwnHeartbeats {
         let predecessors = self.track_predecessors(last.as_ref())?;
 
         // This follows a successful read, because a denial of all reads hides the restriction too.
-        if self.lock_checked.is_none_or(|checked| started.since(checked) >= LOCK_CHECK_INTERVAL) {
-            if let Err(error) = lock_if_restricted(&*self.worker.log, &self.stream).await {
-                return self.failed(error.into(), started);
-            }
-            self.lock_checked = Some(started);
+        if started >= self.lock_check_due
+            && let Err(error) = self.lock_stream().await
+        {
+            return self.failed(error.into(), started);
         }
 
         self.append(last.as_ref(), &predecessors).await?;
         if !self.is_limited {
             self.limit_stream().await;
         }
+        Ok(())
+    }
+
+    /// Locks the stream if this user may. A takeover must not depend on that.
+    async fn lock_stream(&mut self) -> Result<(), AppendError> {
+        let is_denied = match lock_own(&*self.worker.log, &self.stream).await {
+            Ok(()) => false,
+            Err(error @ AppendError::Denied { .. }) => {
+                tracing::debug!(%error, "cannot lock the heartbeats");
+                true
+            }
+            Err(error) => return Err(error),
+        };
+
+        let interval = if is_denied && self.was_lock_denied { DENIED_LOCK_INTERVAL } else { LOCK_CHECK_INTERVAL };
+        self.lock_check_due = self.now().after(interval);
+        self.was_lock_denied = is_denied;
         Ok(())
     }
 
@@ -340,7 +356,7 @@ impl OwnHeartbeats {
     fn failed(&mut self, failure: StoreFailure, sent: Moment) -> Result<(), WorkerError> {
         if matches!(failure, StoreFailure::Transient(_)) {
             // The denial may have hidden the restriction too.
-            self.lock_checked = None;
+            self.lock_check_due = Moment::default();
             self.acknowledged.send_modify(|status| status.is_denied = true);
         }
         match failure {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ClusterHandle;
-use super::store::{UNTIMED, read_update, recent_admissions};
 use super::survey::SurveyRequest;
 use crate::codec::decode;
 use crate::concurrent::{describe_each, read_each};
@@ -19,6 +18,7 @@ use crate::lifecycle::observed::{PastChange, Survey, SurveyedMember};
 use crate::lifecycle::state::fold;
 use crate::plan::failed_check;
 use crate::ports::{ClusterAdmin, EventLog, NodeError, ReadError};
+use crate::store::reads::{UNTIMED, read_update, recent_admissions};
 
 /// The number of past updates used to estimate durations. It is small because machines and load change, and because
 /// planning should not wait for long reads.

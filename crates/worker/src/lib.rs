@@ -5,6 +5,7 @@
 //! whatever woke a driver, it reads new events, observes, and decides again.
 
 use esdb_rollout_core::{codec, domain, event, foreground, lease, lifecycle, plan, ports, update};
+use esdb_rollout_store as store;
 use esdb_rollout_views as views;
 
 mod auto_scaling;
@@ -22,8 +23,6 @@ mod inspect;
 mod inventory;
 mod last_error;
 mod liveness;
-mod locks;
-mod next_reservation;
 mod observer;
 mod own_instance;
 mod ownership;
@@ -34,7 +33,6 @@ mod probe;
 mod probe_consent;
 mod probe_reports;
 mod queue;
-mod reservations;
 mod resolve;
 mod scheduled_events;
 mod scope;
@@ -42,7 +40,6 @@ pub mod session;
 mod shared_instances;
 mod sleep_watch;
 mod slots;
-mod store;
 mod supersede;
 mod survey;
 mod survey_details;
@@ -51,6 +48,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use futures::FutureExt;
 use tokio::sync::{Mutex, Notify, mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
 
@@ -58,29 +56,27 @@ use crate::codec::Writer;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
+use crate::event::Reason;
 use crate::lifecycle::observed::Policy;
-use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet, ReadError};
+use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet};
 use crate::scope::Scope;
+use crate::store::protection::StoreTerms;
 
 pub use cluster_poller::ClusterPoller;
 pub use commands::{AroundNode, Commands, Job, NoCommands, RunResult, Terms, unknown as unknown_command};
-pub use discovery::{StartPoint, advance_checkpoint, checkpoint};
-pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
+pub use discovery::{StartPoint, advance_checkpoint};
+pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, frozen};
 pub use heartbeat::beat_of;
 pub use inventory::read_inventory;
 pub use liveness::{listen, read_without_leader};
-pub use locks::{append_after_last, lacks_lock, lock, lock_if_restricted, restriction, restriction_if_readable};
-pub use next_reservation::offer_reservation;
 pub use preview::{Preview, PreviewEnd, preview, preview_until};
 pub use probe::{Probe, WRITES_PREFIX};
 pub use probe_consent::probe_needs_consent;
-pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
-pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
-pub use reservations::{is_reserved, list_reservation, reserve};
+pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT};
+pub use queue::{FailuresReviewed, Limits, Queue, REVIEWED, WhyQueued};
 pub use resolve::{configured_hooks, resolve_spec};
-pub use scheduled_events::{AwsEvent, aws_events_stream, events_of_aws, look_for_events_of_aws};
+pub use scheduled_events::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
-pub use store::{is_deleted, read_all, read_history, read_recent_admissions, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::{first_gossip, instance_at, read_membership, survey_members, survey_with_stale_entries};
 
@@ -99,6 +95,14 @@ pub struct ClusterHandle {
     pub admin: Arc<dyn ClusterAdmin>,
     /// The client for the cluster's EC2 instances.
     pub fleet: Arc<dyn Fleet>,
+    /// Whether new updates may run although others than operators can write the event store.
+    pub allows_open_store: bool,
+}
+
+impl ClusterHandle {
+    pub fn store_terms(&self) -> StoreTerms {
+        StoreTerms { cluster_has_users: self.admin.uses_tls(), allows_open_store: self.allows_open_store }
+    }
 }
 
 /// A configured mapping from a node to its instance.
@@ -164,9 +168,9 @@ pub enum WorkerError {
              hard-deleted, give the worker another name (--name)"
     )]
     NoHeartbeat(String),
-    /// The worker's user lacks permission to read `$all`, where requests are found.
-    #[error("{0}")]
-    MayNotReadAll(ReadError),
+    /// The event store is not initialised, and the worker's first write cannot restrict it.
+    #[error("{}; {}", .0.found, .0.remedy)]
+    OpenStore(Box<Reason>),
     /// The event store refuses a required call, or was replaced.
     #[error("cannot use the event store: {0}")]
     Store(String),
@@ -255,27 +259,20 @@ impl Worker {
         let worker = || self.clone();
         match scope {
             Scope::Clusters(start) => {
-                let position = tokio::select! {
+                let from = tokio::select! {
                     biased;
                     // No update is running yet, so it is safe to stop.
                     () = stop_requested(&mut stop) => return Ok(()),
-                    position = discovery::start_position(&self, start) => position?,
+                    from = discovery::first_checkpoint(&self, start) => from?,
                 };
-                let requested = Arc::new(Notify::new());
-                services.spawn(next_reservation::keep_on_offer(
-                    self.log.clone(),
-                    self.random_id.clone(),
-                    requested.clone(),
-                ));
-                services.spawn(discovery::subscribe(
-                    worker(),
-                    shared.commands.clone(),
-                    position,
-                    shared.admission_signal.clone(),
-                    requested,
-                    wake.clone(),
-                    beats.clone(),
-                ));
+                let standing = discovery::Standing {
+                    commands: shared.commands.clone(),
+                    admission_signal: shared.admission_signal.clone(),
+                    wake: wake.clone(),
+                    beats: beats.clone(),
+                };
+                services.spawn(discovery::run(worker(), standing, from));
+                services.spawn(discovery::protect_clusters(worker()).then(|()| std::future::pending()));
             }
             Scope::Update { update, .. } => {
                 services.spawn(discovery::poll_commands(worker(), shared.clone(), update));

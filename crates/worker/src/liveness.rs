@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use super::heartbeat::{beat_of, heartbeat_of, previous_incarnations};
-use super::store::read_longest_copy;
+use super::heartbeat::{beat_of, previous_incarnations};
 use crate::codec::{WorkerHeartbeat, written_at};
 use crate::domain::ids::{UPDATE_PREFIX, UpdateId};
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, StoredEvent};
+use crate::store::heartbeats::heartbeat_of;
+use crate::store::reads::read_longest_copy;
 use crate::update::History;
 use crate::views::hearing::{Hearing, LastBeat};
 use crate::views::trouble::LiveObservations;

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::driver::Observations;
-use super::store::recent_admissions;
 use super::supersede::{AdmissionDecision, decide_admission};
 use super::{ClusterHandle, Neighbours};
 use crate::data_losses::load_data_losses;
@@ -14,6 +13,7 @@ use crate::lifecycle::limits::SURVEY_TIMEOUT;
 use crate::lifecycle::observed::{Observed, StoreSeen, Survey};
 use crate::plan::{Assessment, ResolvedSpec, Waiver};
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::reads::recent_admissions;
 use crate::survey::{SurveyRequest, environment};
 use crate::update::Update;
 

@@ -19,8 +19,8 @@ use crate::backoff::PROBE_RETRY_DELAY;
 use crate::domain::ids::{Revision, StreamName, WorkerName};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
-use crate::locks::lock_if_restricted;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent, ReadError, StoredEvent};
+use crate::store::locks::lock_own;
 
 /// The interval between writes.
 const WRITE_INTERVAL: Duration = Duration::from_millis(100);
@@ -281,7 +281,11 @@ impl Client {
         self.findings().measures_from = Some(connected_by_wall);
 
         // Lock the stream and limit its length before writing anything to it.
-        while let Err(error) = lock_if_restricted(&*self.log, &self.stream).await {
+        while let Err(error) = lock_own(&*self.log, &self.stream).await {
+            // An application's login measures too.
+            if matches!(error, AppendError::Denied { .. }) {
+                break;
+            }
             self.failed(error).await;
         }
         while let Err(error) = self.log.set_max_count(&self.stream, MAX_COUNT).await {

@@ -13,6 +13,7 @@ use crate::domain::ids::{ClusterName, Revision, StreamName};
 use crate::domain::time::Moment;
 use crate::domain::writes::ProbedWrites;
 use crate::ports::{Clock, EventLog, StoredEvent};
+use crate::store::streams::probe_stream;
 
 /// The event type of a [`ProbeReport`].
 pub const PROBE_REPORTED: &str = "ProbeReported";
@@ -47,11 +48,6 @@ impl ProbeReport {
     pub fn new(probe: &str, writes: ProbedWrites, ends: bool) -> Self {
         Self { probe: probe.to_owned(), writes, ends }
     }
-}
-
-/// The stream to which a cluster's probes append their reports.
-pub fn probe_stream(cluster: &ClusterName) -> StreamName {
-    StreamName(format!("probedCluster-{cluster}"))
 }
 
 #[derive(Default)]

@@ -16,16 +16,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use super::store::{fold_aggregate, read_all, read_recent_admissions};
 use crate::codec::decode_admission;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::event::AdmissionEvent;
 use crate::last_error::LastError;
 use crate::lifecycle::state::End;
 use crate::ports::{Clock, EventLog, Position, ReadError, StoredEvent};
+use crate::store::reads::{fold_aggregate, read_all, read_recent_admissions};
+use crate::store::streams::REVIEW_STREAM;
 
-/// The stream of [`FailuresReviewed`] events.
-pub const REVIEW_STREAM: &str = "updateFailures";
 /// The event type of [`FailuresReviewed`].
 pub const REVIEWED: &str = "FailuresReviewed";
 

@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterHandle, Neighbours, Worker, survey_members};
 use crate::codec::encode_record;
-use crate::domain::ids::{ClusterName, InstanceId, NodeName, StreamName};
+use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::words::comma_list;
 use crate::event::window::date;
 use crate::ports::{AppendError, EventLog, Expected, ReadError, StoredEvent};
+use crate::store::streams::aws_events_stream;
 use crate::views::quoted;
 
 /// The event type of [`AwsEventsSeen`].
@@ -66,11 +67,6 @@ impl AwsEvent {
         let strategy = if is_reboot { "Ec2InstanceReboot" } else { "Ec2InstanceRestart" };
         format!("esdb-rollout start --cluster {cluster} --strategy {strategy} --nodes {node}")
     }
-}
-
-/// The stream that records the scheduled events of a cluster's instances.
-pub fn aws_events_stream(cluster: &ClusterName) -> StreamName {
-    StreamName(format!("updateWorkerAwsEvents-{cluster}"))
 }
 
 /// Decodes the last record. A record that cannot be decoded was written by a newer worker, and counts as empty.

@@ -3,7 +3,7 @@
 //! `apply` runs a worker for a single update, with the credentials of that update's cluster alone.
 
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::store::fold_update;
+use crate::store::reads::fold_update;
 use crate::supersede::heir;
 use crate::{StartPoint, Worker};
 

@@ -3,13 +3,13 @@
 //! A superseding request claims the cluster with a `CancelRequested` in the active update's stream. That event names
 //! the request, so no state is kept in memory. Only one request can wait in this way; others are rejected.
 
-use super::store::read_update;
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
 use crate::domain::reason::Code;
 use crate::event::{CancelRequested, Event, Reason, UpdateRequested};
 use crate::lifecycle::state::{Body, Recorded, State, fold};
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::reads::read_update;
 use crate::update::Activity;
 
 /// The maximum number of claims on one update. A new claim is possible only after the previous request is cancelled.

@@ -1,18 +1,14 @@
 //! Finds the permissions that a connection's own user lacks, by trying each one. Nothing is written.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use serde_json::{Value, json};
 
 use super::{Need, Permission, Streams, needs_of_updates};
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::config::Config;
-use crate::domain::ids::{Revision, StreamName};
-use crate::ports::{AppendError, EventLog, Expected, NewEvent, ReadError};
-
-/// A revision that no stream reaches. The server checks an append's permission before its expected revision, so an
-/// append that expects this revision tests the permission and is never stored.
-pub(crate) const UNREACHABLE_REVISION: Revision = Revision(1 << 62);
+use crate::domain::ids::StreamName;
+use crate::ports::{AppendError, EventLog, ReadError};
+use crate::store::locks::test_append;
 
 /// How many permissions are tried at once.
 const CONCURRENT_CALLS: usize = 16;
@@ -33,7 +29,6 @@ pub(crate) async fn denied(log: &dyn EventLog, config: &Config) -> Result<Vec<Ne
 
 async fn is_allowed(log: &dyn EventLog, need: &Need) -> Result<bool, Failure> {
     let stream = match &need.streams {
-        Streams::Named(name) if name == super::ALL => return read_outcome(log.end_of_log().await),
         Streams::Named(name) => name.clone(),
         Streams::Prefixed(prefix) => format!("{prefix}{}", fresh_id()),
     };
@@ -46,18 +41,6 @@ async fn is_allowed(log: &dyn EventLog, need: &Need) -> Result<bool, Failure> {
             Err(AppendError::Denied { .. }) => Ok(false),
             Err(error) => Err(error.into()),
         },
-    }
-}
-
-/// Tests the permission to append to a stream.
-pub(crate) async fn test_append(log: &dyn EventLog, stream: &StreamName) -> Result<(), AppendError> {
-    let event_type = "PermissionTest".to_owned();
-    let event = NewEvent { id: fresh_id(), event_type, data: json!({}), metadata: Value::Null };
-    match log.append(stream, Expected::Exact(UNREACHABLE_REVISION), vec![event]).await {
-        Ok(_) | Err(AppendError::Conflict { .. }) => Ok(()),
-        // This append cannot have been stored, so its outcome is not in doubt.
-        Err(AppendError::Unknown { stream, found }) => Err(AppendError::Unavailable { stream, found }),
-        Err(error) => Err(error),
     }
 }
 

@@ -5,13 +5,14 @@ use std::collections::btree_map::Entry;
 
 use serde_json::{Map, Value};
 
-use super::rules::{Mechanisms, POLICIES, POLICY_UPDATED, SETTINGS, StoredPolicies, mechanisms, read_object};
-use super::{ALL, Grantee, Need, Streams, acl, needs_of_features, needs_of_updates};
+use super::rules::{Mechanisms, POLICY_UPDATED, SETTINGS, StoredPolicies, mechanisms, read_object};
+use super::{Grantee, Need, Streams, acl, needs_of_features, needs_of_updates};
 use crate::app::failure::Failure;
 use crate::codec::access::{event_after, is_locked};
 use crate::config::Config;
 use crate::domain::ids::{Revision, StreamName};
 use crate::ports::{EventLog, Expected};
+use crate::store::protection::POLICIES;
 
 /// An event that replaces an ACL or the policies with a version that includes the user.
 pub(crate) struct Change {
@@ -108,13 +109,7 @@ async fn acl_changes(log: &dyn EventLog, user: &Grantee<'_>, needs: &[Need]) -> 
                 continue;
             }
 
-            let roles = match acl::roles(&document.fields, acl::STREAM_ACL, need.permission.key()) {
-                // An ACL on `$all` is narrower than the default for system streams. It overrides that default, so it
-                // starts with the default's roles.
-                None if name == ALL => Some(default.clone()),
-                roles => roles,
-            };
-            if let Some(roles) = roles {
+            if let Some(roles) = acl::roles(&document.fields, acl::STREAM_ACL, need.permission.key()) {
                 document.grant(acl::STREAM_ACL, roles, need, user);
                 continue;
             }

@@ -8,17 +8,21 @@ mod policy;
 #[cfg(feature = "esdb")]
 pub(crate) mod restrict;
 mod rules;
+#[cfg(feature = "esdb")]
+pub(crate) mod verify;
 
 use std::fmt;
 
 use crate::codec::access::{GROUP, LOCKED_PERMISSIONS, OPERATORS};
 use crate::config::Config;
+use crate::domain::ids::NEXT_STREAM;
 use crate::domain::ids::{
-    ACCESS_STREAM, CHECKPOINT_STREAM, ClusterName, RESERVED_STREAM, StreamName, UPDATE_PREFIX, WORKER_PREFIX,
+    ACCESS_STREAM, CHECKPOINT_STREAM, ClusterName, INDEX_STREAM, StreamName, UPDATE_PREFIX, WORKER_PREFIX,
 };
-use crate::worker::{REVIEW_STREAM, WRITES_PREFIX, freeze_stream, probe_stream};
+use crate::store::streams::{REVIEW_STREAM, freeze_stream, probe_stream};
+use crate::worker::WRITES_PREFIX;
 
-/// The name under which ACLs and policies refer to the whole log. In a list of roles, it means every user.
+/// The role that means every user.
 const ALL: &str = "$all";
 
 /// The prefix of the heartbeats, and of every other stream that is internal to workers.
@@ -107,13 +111,13 @@ impl Need {
 
     /// Whether only operators have it, once write access is restricted.
     pub fn is_of_operators(&self) -> bool {
-        self.permission == Permission::Write && self.streams == Streams::Named(RESERVED_STREAM.into())
+        self.permission == Permission::Write && self.streams == Streams::Named(INDEX_STREAM.into())
     }
 
     /// Whether planning alone requires it: `plan` reads ordinary streams.
     #[cfg(feature = "esdb")]
     pub fn is_used_by_plan(&self) -> bool {
-        self.permission == Permission::Read && self.streams.prefix() != ALL
+        self.permission == Permission::Read
     }
 }
 
@@ -142,12 +146,12 @@ fn per_cluster(config: &Config, stream: fn(&ClusterName) -> StreamName) -> Vec<S
 /// The permissions that every update uses.
 fn needs_of_updates(config: &Config) -> Vec<Need> {
     let shared = [
-        (Streams::Named(ALL.into()), READ),
         (Streams::Prefixed(UPDATE_PREFIX.into()), APPEND),
         (Streams::Prefixed(WORKER_PREFIX.into()), APPEND_AND_LIMIT),
         (Streams::Named(CHECKPOINT_STREAM.into()), APPEND),
         (Streams::Named(ACCESS_STREAM.into()), READ),
-        (Streams::Named(RESERVED_STREAM.into()), APPEND),
+        (Streams::Named(INDEX_STREAM.into()), APPEND),
+        (Streams::Named(NEXT_STREAM.into()), APPEND),
     ];
     let admissions = per_cluster(config, ClusterName::admission_stream).into_iter().map(|streams| (streams, APPEND));
     let freezes = per_cluster(config, freeze_stream).into_iter().map(|streams| (streams, READ));
@@ -168,7 +172,7 @@ fn needs_of_features(config: &Config) -> Vec<Need> {
     needs(shared.into_iter().chain(freezes).chain(probes))
 }
 
-/// Describes needs as in "read $all or write clusterUpdate-*, updateWorker-*". Long lists are abbreviated.
+/// Describes needs as in "read frozenCluster-prod, or write clusterUpdate-*, updateWorker-*". Long lists are abbreviated.
 pub(crate) fn describe(needs: &[Need]) -> String {
     const SHOWN: usize = 2;
     let mut clauses = Vec::new();

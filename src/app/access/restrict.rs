@@ -1,42 +1,32 @@
-//! Restricts write access to this program's streams to the operators, over an admin's connection.
+//! Restricts write access to this program's streams to the operators, in an event store that may have a history.
 //!
 //! Every step can be repeated. The restriction is recorded after the locks, so `doctor` fails after an interruption.
 //! Whatever the streams contain until then is trusted.
 
 use std::collections::BTreeSet;
 
-use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Map, Value};
 
-use super::check::test_append;
-use super::rules::{POLICIES, POLICY_UPDATED, SETTINGS, StoredPolicies, mechanisms, read_object, read_policies};
+use super::rules::{POLICY_UPDATED, SETTINGS, StoredPolicies, mechanisms, read_object, read_policies};
 use super::{Grantee, INTERNAL_PREFIX, Need, Permission, Streams, acl, per_cluster};
 use crate::app::Warn;
 use crate::app::admissions::{admissions, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
-use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
+use crate::app::waiting_requests::{unassigned_requests, waiting_among};
 use crate::codec::access::{LOCKED_PERMISSIONS, Method, OPERATORS, Restriction, event_after};
 use crate::config::Config;
-use crate::domain::ids::UpdateId;
-use crate::domain::ids::{
-    ACCESS_STREAM, CHECKPOINT_STREAM, ClusterName, NEXT_STREAM, RESERVED_STREAM, StreamName, UPDATE_PREFIX,
-};
-use crate::ports::{AppendError, Clock, EventLog, Expected, ReadError};
-use crate::worker::{
-    REVIEW_STREAM, WRITES_PREFIX, append_after_last, aws_events_stream, freeze_stream, list_reservation, lock,
-    offer_reservation, probe_stream, restriction,
-};
-
-/// How many streams are locked at once.
-const CONCURRENT_LOCKS: usize = 16;
-
-/// How many of the latest rejected requests are locked. No stream lists them.
-const REJECTED_LOCKED: usize = 100;
-
-/// How many of the latest events are searched for the streams of running workers and probes.
-const RECENT_EVENTS: usize = 10_000;
+use crate::domain::ids::{ClusterName, INDEX_STREAM, StreamName, UPDATE_PREFIX, UpdateId};
+use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
+use crate::store::checkpoint::Checkpoint;
+use crate::store::checkpoint::is_initialised;
+use crate::store::locks::{lock, lock_all, restriction, test_append};
+use crate::store::protection::{self, POLICIES, Protection, do_locks_work};
+use crate::store::streams::{self, aws_events_stream, freeze_stream, probe_stream};
+use crate::store::waiting::requests_in_log;
+use crate::store::{index, lock_test, offer};
+use crate::worker::WRITES_PREFIX;
 
 /// The users that every event store has, as an admin and in `$ops`.
 const BUILT_IN_OPERATORS: [&str; 2] = ["admin", "ops"];
@@ -52,7 +42,7 @@ pub(crate) async fn is_admin(log: &dyn EventLog) -> Result<bool, Failure> {
 
 /// How the configured clusters will be restricted.
 pub(crate) struct Restricting<'a> {
-    admin: &'a dyn EventLog,
+    log: &'a dyn EventLog,
     config: &'a Config,
     pub method: Method,
     /// Whether the server may use stream policies. It may not reveal that, and then the streams are locked too.
@@ -72,10 +62,9 @@ impl<'a> Restricting<'a> {
     ) -> Result<Self, Failure> {
         let mechanisms = mechanisms(admin, supports_policies).await?;
         let (settings, _) = read_object(admin, SETTINGS).await?;
-        let recorded = restriction(admin).await?;
 
         // Existing locks override the default ACL, so they stay in use.
-        let has_locks = recorded.as_ref().is_some_and(Restriction::uses_locks);
+        let has_locks = restriction(admin).await?.as_ref().is_some_and(Restriction::uses_locks);
         let has_policies = mechanisms.policies.is_some();
         let method = if mechanisms.acls_apply && (has_locks || !admits_only_operators(&settings, worker_user)) {
             Method::StreamAcls
@@ -85,11 +74,32 @@ impl<'a> Restricting<'a> {
             Method::DefaultAcl
         };
 
-        let restricted = match recorded {
-            Some(recorded) if recorded.method == method => recorded.clusters,
-            Some(_) | None => BTreeSet::new(),
-        };
-        Ok(Self { admin, config, method, has_policies, settings, restricted })
+        let restricted = restricted_clusters(admin, config, method).await?;
+        Ok(Self { log: admin, config, method, has_policies, settings, restricted })
+    }
+
+    /// Chooses the method without the rules. `None` if only an admin can restrict the clusters. Unless this is a dry run,
+    /// it prepares the test of locks.
+    pub async fn plan_as_operator(
+        log: &'a dyn EventLog,
+        config: &'a Config,
+        dry_run: bool,
+    ) -> Result<Option<Self>, Failure> {
+        let recorded = restriction(log).await?.map_or(Method::StreamAcls, |recorded| recorded.method);
+        let restricted = restricted_clusters(log, config, recorded).await?;
+        let mut restricting =
+            Self { log, config, method: recorded, has_policies: false, settings: Map::new(), restricted };
+        if recorded != Method::StreamAcls && is_initialised(log).await? {
+            return Ok(restricting.new_clusters().is_empty().then_some(restricting));
+        }
+
+        restricting.method = Method::StreamAcls;
+        let do_locks_work = if dry_run { Ok(true) } else { do_locks_work(log).await };
+        match do_locks_work {
+            Ok(true) => Ok(Some(restricting)),
+            Ok(false) | Err(AppendError::Denied { .. }) => Ok(None),
+            Err(error) => Err(Failure::from(error).during("testing locks")),
+        }
     }
 
     /// The configured clusters that are not restricted yet.
@@ -112,78 +122,90 @@ impl<'a> Restricting<'a> {
         lacking
     }
 
-    /// Restricts only the list of reservations, on which no update depends yet. An append then shows who is an operator.
-    pub async fn restrict_the_list(&self) -> Result<(), Failure> {
-        self.restrict(&[Streams::Named(RESERVED_STREAM.into())]).await
+    /// Restricts only the index. An append then shows who is an operator.
+    pub async fn restrict_the_index(&self) -> Result<(), Failure> {
+        self.restrict(&[Streams::Named(INDEX_STREAM.into())]).await
     }
 
-    /// The unfinished and waiting updates that get a reservation, so that they still run.
-    pub async fn updates_to_reserve(&self, clock: &dyn Clock, warn: Warn) -> Result<Vec<Tracked>, Failure> {
-        // Once a cluster is restricted, a request without a reservation is another user's.
+    /// The unfinished and waiting updates that are locked and listed, so that they still run.
+    pub async fn updates_to_keep(&self, clock: &dyn Clock, warn: Warn) -> Result<Vec<Tracked>, Failure> {
+        // Once a cluster is restricted, an unlisted request is another user's.
         let clusters = self.new_clusters();
-        if self.method != Method::StreamAcls || clusters.is_empty() {
+        if clusters.is_empty() {
             return Ok(Vec::new());
         }
 
-        let mut updates = unassigned_requests(self.admin, clock, &clusters, warn).await?;
+        let mut updates = unassigned_requests(self.log, clock, &clusters, warn).await?;
+        updates.extend(self.unlisted_requests(&clusters, clock, warn).await?);
         for cluster in &clusters {
-            let Some(active) = recent_admissions(self.admin, cluster, 1).await?.active else { continue };
-            if updates.iter().all(|waiting| waiting.update != active) {
-                updates.push(Tracked::read_if_any(self.admin, clock, active).await?);
+            if let Some(active) = recent_admissions(self.log, cluster, 1).await?.active {
+                updates.push(Tracked::read_if_any(self.log, clock, active).await?);
             }
         }
-        updates.retain(|tracked| !tracked.is_empty() && tracked.state().end.is_none());
+
+        let mut seen = BTreeSet::new();
+        updates.retain(|tracked| !tracked.is_empty() && tracked.state().end.is_none() && seen.insert(tracked.update));
         Ok(updates)
     }
 
-    /// Restricts this program's streams and `others`, reserves `updates`, and records the restriction.
-    pub async fn execute(
+    /// The waiting requests of an earlier release, which only `$all` has.
+    async fn unlisted_requests(
         &self,
-        others: Vec<StreamName>,
-        updates: &[Tracked],
+        clusters: &[ClusterName],
         clock: &dyn Clock,
         warn: Warn,
-    ) -> Result<(), Failure> {
-        self.restrict(&self.streams()).await?;
-        if self.method != Method::StreamAcls {
-            return self.record().await;
+    ) -> Result<Vec<Tracked>, Failure> {
+        let position = Checkpoint::read(self.log).await?.record.unwrap_or_default().position();
+        if position == Position::START {
+            return Ok(Vec::new());
         }
 
-        self.lock_all(others).await?;
-        self.lock_all(self.unlisted_streams(clock, warn).await?).await?;
-        self.lock_histories(usize::MAX).await?;
-        for tracked in updates {
-            lock(self.admin, &tracked.update.stream()).await?;
-            list_reservation(self.admin, tracked.update).await?;
-        }
-        self.record().await?;
-
-        // Until now, a worker may have admitted another update without a reservation.
-        self.lock_histories(1).await?;
-        match offer_reservation(self.admin, UpdateId(fresh_id())).await {
-            // After a conflict, a worker has made the offer.
-            Ok(()) | Err(AppendError::Conflict { .. }) => Ok(()),
+        match self.log.end_of_log().await {
+            Ok(_) => waiting_among(requests_in_log(self.log, position).await, self.log, clock, clusters, warn).await,
+            Err(ReadError::Denied { .. }) => {
+                warn("If a request of an earlier version is still waiting for a worker, make it again.");
+                Ok(Vec::new())
+            }
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Every stream of this program and the configured clusters. A prefix precedes the names that it covers.
-    fn streams(&self) -> Vec<Streams> {
-        let prefixes = [UPDATE_PREFIX, INTERNAL_PREFIX, WRITES_PREFIX];
-        let names = [ACCESS_STREAM, RESERVED_STREAM, NEXT_STREAM, CHECKPOINT_STREAM, REVIEW_STREAM];
-
-        let mut streams = Vec::from(prefixes.map(|prefix| Streams::Prefixed(prefix.into())));
-        streams.extend(names.map(|name| Streams::Named(name.into())));
-        for stream in [ClusterName::admission_stream, freeze_stream, probe_stream, aws_events_stream] {
-            streams.extend(per_cluster(self.config, stream));
+    /// Restricts this program's streams and `others`, lists `updates`, and records the restriction.
+    pub async fn execute(&self, others: Vec<StreamName>, updates: &[Tracked]) -> Result<(), Failure> {
+        let uses_locks = self.method == Method::StreamAcls;
+        self.restrict(&restricted_streams(self.config)).await?;
+        if uses_locks {
+            lock_all(self.log, [streams::all(self.config.clusters.keys()), others].concat()).await?;
+            self.lock_histories(usize::MAX).await?;
         }
-        streams
+        // Under policies, the test could not tell whether they restrict.
+        if uses_locks && !self.has_policies {
+            lock_test::prepare(self.log).await?;
+        }
+
+        for tracked in updates {
+            if uses_locks {
+                lock(self.log, &tracked.update.stream()).await?;
+            }
+            index::list(self.log, tracked.update, tracked.cluster()).await?;
+        }
+        protection::record(self.log, self.method, &Vec::from_iter(self.config.clusters.keys().cloned())).await?;
+
+        // Until now, a worker may have admitted another update without a lock.
+        if uses_locks {
+            self.lock_histories(1).await?;
+        }
+        match offer::renew(self.log, UpdateId(fresh_id())).await {
+            // After a conflict, a worker has made the offer.
+            Ok(_) | Err(AppendError::Conflict { .. }) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Restricts these streams in the policies, and locks those that have a name.
     async fn restrict(&self, streams: &[Streams]) -> Result<(), Failure> {
         if self.has_policies
-            && let Some(StoredPolicies { revision, mut policies }) = read_policies(self.admin).await?
+            && let Some(StoredPolicies { revision, mut policies }) = read_policies(self.log).await?
         {
             let mut is_changed = false;
             for streams in streams {
@@ -192,71 +214,51 @@ impl<'a> Restricting<'a> {
             if is_changed {
                 let data = serde_json::to_value(policies).map_err(Failure::other)?;
                 let event = event_after(&POLICIES.into(), Some(revision), POLICY_UPDATED, data);
-                self.admin.append(&POLICIES.into(), Expected::Exact(revision), vec![event]).await?;
+                self.log.append(&POLICIES.into(), Expected::Exact(revision), vec![event]).await?;
             }
         }
 
         if self.method == Method::StreamAcls {
             let named = streams.iter().filter(|streams| matches!(streams, Streams::Named(_)));
-            self.lock_all(named.map(|named| named.prefix().into())).await?;
+            lock_all(self.log, named.map(|named| named.prefix().into()).collect()).await?;
         }
         Ok(())
-    }
-
-    /// The recently written streams that no other stream lists: those of workers, probes and rejected requests.
-    async fn unlisted_streams(&self, clock: &dyn Clock, warn: Warn) -> Result<BTreeSet<StreamName>, Failure> {
-        let clusters = self.new_clusters();
-        if clusters.is_empty() {
-            return Ok(BTreeSet::new());
-        }
-
-        let (events, _) = self.admin.read_back(&[INTERNAL_PREFIX, WRITES_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await?;
-        let rejected = rejected_requests(self.admin, clock, &clusters, REJECTED_LOCKED, warn).await?;
-        let mut streams: BTreeSet<StreamName> = events.into_iter().map(|event| event.stream).collect();
-        streams.extend(rejected.iter().map(|tracked| tracked.update.stream()));
-        Ok(streams)
     }
 
     /// Locks the streams of each cluster's `latest` admitted updates.
     async fn lock_histories(&self, latest: usize) -> Result<(), Failure> {
         for cluster in self.config.clusters.keys() {
-            let admitted = admissions(self.admin, cluster).await?.ever;
-            self.lock_all(admitted.iter().rev().take(latest).map(|update| update.stream())).await?;
+            let admitted = admissions(self.log, cluster).await?.ever;
+            lock_all(self.log, admitted.iter().rev().take(latest).map(|update| update.stream()).collect()).await?;
         }
         Ok(())
     }
+}
 
-    async fn lock_all(&self, streams: impl IntoIterator<Item = StreamName>) -> Result<(), Failure> {
-        let locking = |stream: StreamName| async move {
-            match lock(self.admin, &stream).await {
-                // Nobody can write to a hard-deleted stream.
-                Err(AppendError::Refused { .. }) if self.is_hard_deleted(&stream).await => Ok(()),
-                result => result.map_err(|error| Failure::from(error).during(format!("locking {stream}"))),
-            }
-        };
-        stream::iter(Vec::from_iter(streams)).map(locking).buffered(CONCURRENT_LOCKS).try_collect().await
+/// The configured clusters that this method already restricts.
+async fn restricted_clusters(
+    log: &dyn EventLog,
+    config: &Config,
+    method: Method,
+) -> Result<BTreeSet<ClusterName>, Failure> {
+    let mut restricted = BTreeSet::new();
+    for cluster in config.clusters.keys() {
+        if Protection::read(log, cluster).await? == Protection::Restricted(method) {
+            restricted.insert(cluster.clone());
+        }
     }
+    Ok(restricted)
+}
 
-    async fn is_hard_deleted(&self, stream: &StreamName) -> bool {
-        matches!(self.admin.read_last(stream).await, Err(ReadError::Refused { .. }))
+/// Every stream of this program and the configured clusters. A prefix precedes the names that it covers.
+pub(super) fn restricted_streams(config: &Config) -> Vec<Streams> {
+    let prefixes = [UPDATE_PREFIX, INTERNAL_PREFIX, WRITES_PREFIX];
+    let mut restricted = Vec::from(prefixes.map(|prefix| Streams::Prefixed(prefix.into())));
+    restricted.extend(streams::shared().map(|stream| Streams::Named(stream.0)));
+    for stream in [ClusterName::admission_stream, freeze_stream, probe_stream, aws_events_stream] {
+        restricted.extend(per_cluster(config, stream));
     }
-
-    /// Adds the configured clusters to the recorded ones.
-    async fn record(&self) -> Result<(), Failure> {
-        let stream = StreamName::from(ACCESS_STREAM);
-        let recording = append_after_last(self.admin, &stream, |last, revision| {
-            let recorded = last.and_then(Restriction::decode).filter(|recorded| recorded.method == self.method);
-            let mut clusters = recorded.as_ref().map(|recorded| recorded.clusters.clone()).unwrap_or_default();
-            clusters.extend(self.config.clusters.keys().cloned());
-
-            let restriction = Restriction { method: self.method, clusters };
-            if recorded.as_ref() == Some(&restriction) {
-                return None;
-            }
-            Some(restriction.encode(&stream, revision))
-        });
-        Ok(recording.await?)
-    }
+    restricted
 }
 
 /// Whether the default ACL lets only operators and the worker's user change an ordinary stream.

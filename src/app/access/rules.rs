@@ -6,10 +6,9 @@ use super::policy::Policies;
 use crate::app::failure::Failure;
 use crate::domain::ids::Revision;
 use crate::ports::{EventLog, ReadError, StoredEvent};
+use crate::store::protection::{POLICIES, POLICY_SETTINGS};
 
 pub(super) const SETTINGS: &str = "$settings";
-const POLICY_SETTINGS: &str = "$authorization-policy-settings";
-pub(super) const POLICIES: &str = "$policies";
 pub(super) const POLICY_UPDATED: &str = "$policy-updated";
 
 /// The access control mechanisms that may be in effect.

@@ -12,17 +12,19 @@ use crate::app::access::restrict::{Restricting, is_admin};
 use crate::app::failure::Failure;
 use crate::app::first_write::{candidates, to_store};
 use crate::cli::commands::init::{self, InitArgs};
+use crate::cli::output::advice::init_command;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::note;
 use crate::cli::queries::first_write::require_consent;
-use crate::cli::queries::read_all::{self, Access};
+use crate::cli::queries::permissions::{self, Access};
 use crate::cli::wire::Adapters;
 use crate::codec::access::Method;
 use crate::config::Config;
 use crate::esdb::EventStoreLog;
 use crate::exit::Exit;
 use crate::ports::Clock;
-use crate::worker::restriction_if_readable;
+use crate::ports::EventLog;
+use crate::store::locks::restriction_if_readable;
 
 /// Options of `grant`.
 #[derive(Args, Debug)]
@@ -32,10 +34,10 @@ requires admin credentials (--credentials-file) for this command only.
 
 Unlike `init --worker-user`, this command also changes the default ACL in $settings. Every update has a new stream, and
 ACLs have no patterns. If the default ACL denies the user, it is therefore allowed to read and write every ordinary
-stream without its own ACL, including the streams of applications and their metadata. To avoid that, use a separate
-event store or stream policies.
+stream without its own ACL, including the streams of applications and their metadata. To avoid that, add the user to
+a group that the default ACL admits, or use a separate event store or stream policies.
 
-With stream policies, the user gets access only to this program's streams, $all and the results of scavenges.
+With stream policies, the user gets access only to this program's streams and the results of scavenges.
 
 Examples:
   esdb-rollout grant rollout --credentials-file admin.cred --dry-run
@@ -83,7 +85,7 @@ pub(crate) async fn init(
 
     match result {
         Err(failure) if failure.exit() == Exit::Other => {
-            match read_all::access(config, read_all::store_user(config).as_deref(), &log).await {
+            match permissions::access(config, permissions::store_user(config).as_deref(), &log).await {
                 Ok(Access::Denied(denial)) if denial.blocks_updates() => {
                     Err(Failure::other(anyhow::anyhow!(denial.explain(config))).during("initialising the event store"))
                 }
@@ -94,49 +96,75 @@ pub(crate) async fn init(
     }
 }
 
-/// Grants the worker's user its permissions, sets the checkpoint, and restricts write access if `log` is an admin's.
+/// Grants the worker's user its permissions, restricts write access, and sets the checkpoint.
 async fn initialise(args: &InitArgs, log: &EventStoreLog, config: &Config, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let scope = Scope { default_acl: false, dry_run: args.dry_run };
-    if !can_restrict(log, config).await? {
+    let has_users = log.has_users().await;
+    let restricting = if has_users && is_admin(log).await? {
+        Some(plan_as_admin(args, log, config).await?)
+    } else {
         if let Some(name) = &args.worker_user {
+            let scope = Scope { default_acl: false, dry_run: args.dry_run };
             StoreUser::look_up(name, log, config).await?.grant(scope, log, config).await?;
         }
+        if has_users { plan_as_operator(args, log, config).await? } else { None }
+    };
+
+    let Some(restricting) = restricting else {
         let exit = init::execute(args, log, clock).await?;
-        let is_configured_user = args.credentials_file.is_none() && args.worker_user.is_none();
-        let warning = if is_configured_user {
-            read_all::warning(config, log).await
-        } else {
-            read_all::unrestricted_warning(config, log).await
-        };
-        if let Some(warning) = warning {
+        if let Some(warning) = permissions::warning(config, log).await {
             note(&warning);
         }
         return Ok(exit);
-    }
+    };
 
-    let Some(name) = args.worker_user.clone().or_else(|| read_all::store_user(config)) else {
+    // The checkpoint comes last, because it confirms the record of the restriction.
+    let updates = restrict::execute(&restricting, args.dry_run, config, clock).await?;
+    let exit = init::execute(args, log, clock).await?;
+    restrict::report(&restricting, &updates, args.dry_run, config, clock)?;
+    Ok(exit)
+}
+
+/// Chooses the restriction, and grants the worker's user what it needs under it.
+async fn plan_as_admin<'a>(
+    args: &InitArgs,
+    admin: &'a EventStoreLog,
+    config: &'a Config,
+) -> Result<Restricting<'a>, Failure> {
+    let Some(name) = args.worker_user.clone().or_else(|| permissions::store_user(config)) else {
         return Err(Failure::refused("nothing was changed, because the configuration has no user for the event store")
             .with_remedy("name the user that runs updates with --worker-user"));
     };
-    let user = StoreUser::look_up(&name, log, config).await?;
-    let restricting = Restricting::plan(log, config, &name, user.supports_policies).await?;
+    let user = StoreUser::look_up(&name, admin, config).await?;
+    let restricting = Restricting::plan(admin, config, &name, user.supports_policies).await?;
     if restricting.method != Method::DefaultAcl {
         user.refuse_unless_operator()?;
     }
 
     if args.worker_user.is_some() {
-        user.grant(scope, log, config).await?;
+        user.grant(Scope { default_acl: false, dry_run: args.dry_run }, admin, config).await?;
     }
     restrict::check_user(&restricting, &user, args.dry_run, config).await?;
-    let exit = init::execute(args, log, clock).await?;
-    restrict::execute(&restricting, args.dry_run, config, clock).await?;
-    Ok(exit)
+    Ok(restricting)
 }
 
-/// Whether the event store has users, `log` is an admin's connection, and there is a cluster to restrict.
-async fn can_restrict(log: &EventStoreLog, config: &Config) -> Result<bool, Failure> {
-    let (has_users, is_admin) = tokio::join!(log.has_users(), is_admin(log));
-    Ok(has_users && is_admin? && !config.clusters.is_empty())
+/// `None` if this user cannot restrict write access, and every cluster allows that.
+async fn plan_as_operator<'a>(
+    args: &InitArgs,
+    log: &'a EventStoreLog,
+    config: &'a Config,
+) -> Result<Option<Restricting<'a>>, Failure> {
+    let restricting = Restricting::plan_as_operator(log, config, args.dry_run).await?;
+    if restricting.is_some() || config.clusters.values().all(|cluster| cluster.allow_open_store) {
+        return Ok(restricting);
+    }
+
+    let user = args.worker_user.clone().or_else(|| permissions::store_user(config));
+    let command = init_command(user.as_deref().unwrap_or("USER"), config);
+    Err(Failure::refused(
+        "write access was not restricted, because this user is no operator, may not write metadata, or the event store \
+         does not use locks",
+    )
+    .with_remedy(format!("repeat this as a member of $ops, or else let an admin run: {command}")))
 }
 
 /// Requires consent to the first write. A dry run only reports that it is needed.

@@ -6,6 +6,7 @@ pub(crate) mod clock;
 use clap::Args;
 use jiff::Timestamp;
 
+use crate::app::append::protect_if_new;
 use crate::app::failure::Failure;
 use crate::app::freeze::{lift_freeze, replace_freeze, require_known_cluster};
 use crate::app::names::{cluster_or_only, configured_clusters};
@@ -80,6 +81,7 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
         return Err(Failure::usage(format!("--until {} is in the past; specify a future time", args.until)));
     }
     require_known_cluster(log, clock, config, &cluster, |warning| note(&plain(warning))).await?;
+    protect_if_new(log, config, &cluster).await?;
 
     let freeze = Freeze::until(args.until, args.asked.by, args.asked.why);
     let shortened = replace_freeze(log, clock, &cluster, &freeze, |error| warn_unreadable(&cluster, error)).await?;

@@ -15,7 +15,7 @@ use crate::views::plain;
 const VERIFY_ATTEMPTS: u32 = 3;
 const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
 
-const ABILITIES: &str = "read $all and use the streams of updates";
+const ABILITIES: &str = "use the streams of updates";
 
 /// A request to let a user run updates.
 pub(crate) struct Grant<'a> {
@@ -117,8 +117,8 @@ impl Grant<'_> {
         };
         Err(Failure::refused(format!(
             "{}. Nothing was changed.{doubt}\nThe default ACL also governs the streams of applications, so `init` \
-             never changes it. Use a separate event store, or run this command first, which gives the user access to \
-             every stream without its own ACL: {}",
+             never changes it. Add the user to a group that it admits, or use a separate event store. Otherwise run this \
+             command first, which gives the user access to every stream without its own ACL: {}",
             denial.cause(),
             grant_command(self.user.name, config)
         )))

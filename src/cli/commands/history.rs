@@ -14,9 +14,9 @@ use crate::config::Config;
 use crate::domain::ids::Revision;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, StoredEvent};
+use crate::store::reads::read_all;
 use crate::update::History;
 use crate::views::timeline;
-use crate::worker::read_all;
 
 /// Options of `history`.
 #[derive(Args, Debug)]

@@ -5,22 +5,15 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::app::failure::Failure;
-use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
-use crate::cli::output::advice::may_not_read_all;
 use crate::cli::output::print::{note, note_screen, print_screen};
-use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
-use crate::config::default_worker_name;
-use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREFIX, UpdateId};
+use crate::domain::ids::{UPDATE_PREFIX, UpdateId};
 use crate::domain::words::count;
 use crate::exit::Exit;
-use crate::ports::{AppendError, Clock, EventLog, Expected, Position, StoredEvent};
+use crate::ports::{AppendError, Clock, EventLog, ReadError, StoredEvent};
+use crate::store::checkpoint;
 use crate::views::screen::Screen;
 use crate::views::trouble::LiveObservations;
-use crate::worker::checkpoint;
-
-/// How many write conflicts `init` retries. A conflict means that another `init` or a worker wrote a checkpoint.
-const MAX_CONFLICTS: u32 = 5;
 
 /// The default number of recent events that are searched for unprocessed requests.
 const DEFAULT_LOOK_BACK: usize = 50_000;
@@ -28,18 +21,19 @@ const DEFAULT_LOOK_BACK: usize = 50_000;
 /// Options of `init`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Workers process only the requests that are made after `init`. Earlier requests are ignored and listed, so that you can
-`start` again the ones that you still want. Running `init` again is safe.
+In an event store without users, a standing worker needs `init` once. Workers process only the requests that are made
+afterwards. Earlier ones are listed, so that you can `start` again those that you still want. Running `init` again is
+safe.
 
 If this is the first write to a cluster, the command asks. A script needs `allow_writes = true` in the cluster's
 configuration.
 
-If the event store requires authentication, the worker's user needs permission to read $all, which by default only
-$admins have. --worker-user grants it, and extends the stream policies if the server uses them. That requires admin
-credentials (--credentials-file) for this command only; the configuration does not need them.
+In an event store with users, this command restricts write access: only admins, $ops and the group esdb-rollout can then
+control the updates of the configured clusters. A cluster's first write does that by itself, so you need `init` only if
+`doctor` says so. Any of those users can run it.
 
-With admin credentials, this command also restricts write access: only admins, $ops and the group esdb-rollout can then
-control the updates of the configured clusters. Run it again after you add a cluster.
+Stream policies and a closed default ACL need admin credentials (--credentials-file), for this command only.
+--worker-user then gives a user access to the streams of updates.
 
 This command never changes the default ACL. If that denies the user, it exits with code 3 and names the `grant` command.
 
@@ -54,7 +48,7 @@ pub struct InitArgs {
     /// Number of recent events to search for unprocessed requests
     #[arg(long, value_name = "EVENTS", default_value_t = DEFAULT_LOOK_BACK)]
     pub look_back: usize,
-    /// Allow this event store user to run updates: add it to the ACL of $all, or to the stream policies
+    /// Allow this event store user to run updates: add it to the ACLs of its streams, or to the stream policies
     #[arg(long, value_name = "USER")]
     pub worker_user: Option<String>,
     /// File with `user:password` to use for this command instead of the configured credentials
@@ -64,7 +58,7 @@ pub struct InitArgs {
 
 /// Initialises the event store, unless it already has a checkpoint. Neither grants nor restricts access.
 pub async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let is_new = set_checkpoint(args.dry_run, log, clock).await?;
+    let is_new = set_checkpoint(args.dry_run, log).await?;
     let outcome = match (is_new, args.dry_run) {
         (false, _) => "The event store is already initialised.",
         (true, true) => "Would initialise the event store. Workers would process later requests.",
@@ -76,52 +70,27 @@ pub async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
     Ok(Exit::Completed)
 }
 
-/// Initialises the event store for `apply`, which reports only ignored requests, and never grants a permission.
+/// Initialises an event store without users for `apply`, which reports only ignored requests.
 pub(crate) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
     let report = |screen: &Screen| {
         note_screen(screen);
         Ok(())
     };
-    let initialising = async {
-        let is_new = set_checkpoint(false, log, clock).await?;
-        finish_initialisation(is_new, false, DEFAULT_LOOK_BACK, report, log, clock).await
-    };
-    initialising.await.map_err(|failure| match failure.exit() {
-        Exit::Unreachable => failure,
-        _ => Failure::other(anyhow::anyhow!(
-            "{failure}; an admin can initialise the event store instead: \
-             `esdb-rollout init --worker-user USER --credentials-file ADMIN.cred`"
-        )),
-    })
+    if set_checkpoint(false, log).await? {
+        finish_initialisation(true, false, DEFAULT_LOOK_BACK, report, log, clock).await?;
+    }
+    Ok(())
 }
 
 /// Prints one line of a command's result.
 type Report = fn(&Screen) -> Result<(), Failure>;
 
 /// Sets the checkpoint unless there is one. Returns whether it is new, or would be.
-async fn set_checkpoint(dry_run: bool, log: &dyn EventLog, clock: &dyn Clock) -> Result<bool, Failure> {
-    let stream = StreamName::from(CHECKPOINT_STREAM);
-    let mut conflicts = 0;
-    loop {
-        let (revision, existing) = checkpoint(log).await?;
-        if existing.is_some() {
-            return Ok(false);
-        }
-        let end_of_log = log.end_of_log().await.map_err(may_not_read_all)?;
-        if dry_run {
-            return Ok(true);
-        }
-
-        let writer = Writer { worker: default_worker_name(), incarnation: Incarnation(fresh_id()) };
-        let record = CheckpointMoved::from(end_of_log.unwrap_or(Position { commit: 0, prepare: 0 }));
-        let event =
-            encode_record(&stream, CHECKPOINT, &record, revision, &writer, clock.wall()).map_err(Failure::other)?;
-        match log.append(&stream, Expected::after(revision), vec![event]).await {
-            Ok(_) => return Ok(true),
-            Err(AppendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
-            Err(error) => return Err(Failure::from(error).during("setting the checkpoint")),
-        }
+async fn set_checkpoint(dry_run: bool, log: &dyn EventLog) -> Result<bool, Failure> {
+    if dry_run {
+        return Ok(!checkpoint::is_initialised(log).await?);
     }
+    checkpoint::initialise(log).await.map_err(|error| Failure::from(error).during("setting the checkpoint"))
 }
 
 /// Limits the checkpoint's stream, and lists the requests that precede a checkpoint that `is_new`.
@@ -135,8 +104,7 @@ async fn finish_initialisation(
 ) -> Result<(), Failure> {
     // The limit is part of an initialisation, and is worth a line only if it is added later.
     let report_limit: Report = if is_new { |_| Ok(()) } else { report };
-    let stream = StreamName::from(CHECKPOINT_STREAM);
-    limit_checkpoint_stream(dry_run, &stream, report_limit, log).await?;
+    limit_checkpoint_stream(dry_run, report_limit, log).await?;
 
     if is_new {
         list_unprocessed(look_back, report, log, clock).await?;
@@ -145,18 +113,14 @@ async fn finish_initialisation(
 }
 
 /// Limits the checkpoint stream to one event, because only the latest checkpoint is used.
-async fn limit_checkpoint_stream(
-    dry_run: bool,
-    stream: &StreamName,
-    report: Report,
-    log: &dyn EventLog,
-) -> Result<(), Failure> {
+async fn limit_checkpoint_stream(dry_run: bool, report: Report, log: &dyn EventLog) -> Result<(), Failure> {
+    let stream = checkpoint::stream();
     if dry_run {
         return report(&Screen::of_lines([format!(
             "Would make sure that the stream {stream} keeps only its latest event."
         )]));
     }
-    match log.set_max_count(stream, 1).await {
+    match checkpoint::limit(log).await {
         Ok(true) => report(&Screen::of_lines([format!("The stream {stream} now keeps only its latest event.")])),
         Ok(false) => Ok(()),
         // Updates do not depend on this limit.
@@ -182,6 +146,8 @@ async fn list_unprocessed(
 ) -> Result<(), Failure> {
     let (events, searched) = match log.read_back(&[UPDATE_PREFIX], look_back, look_back).await {
         Ok(found) => found,
+        // Only admins may read `$all`.
+        Err(ReadError::Denied { .. }) => return Ok(()),
         Err(error) => {
             note(&format!(
                 "cannot list unprocessed requests: {error}; resubmit any that you still want with `esdb-rollout start`"

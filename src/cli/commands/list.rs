@@ -11,9 +11,10 @@ use crate::app::failure::Failure;
 use crate::app::names::cluster_named;
 use crate::app::poll::ClusterClients;
 use crate::app::queue::queue_waits;
+use crate::app::rejected_requests::rejected_requests;
 use crate::app::tracked::{Tracked, concurrently, read_many, skip_unreadable};
 use crate::app::unknown_cluster::unknown_cluster;
-use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
+use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, print, print_screen};
@@ -28,12 +29,13 @@ use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::reads::read_recent_admissions;
 use crate::views::progress::Progress;
 use crate::views::screen::{Form, Screen, Text, ago};
 use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::views::update_state::UpdateState;
 use crate::views::{plain, short_seconds};
-use crate::worker::{heir, read_recent_admissions};
+use crate::worker::heir;
 
 /// How many clusters are read at a time. Each also reads several of its updates at a time.
 const CONCURRENT_CLUSTERS: usize = 6;
@@ -44,9 +46,8 @@ const CONCURRENT_CLUSTERS: usize = 6;
 Updates that need attention are listed below the table, with the reason. So are the start times of scheduled updates,
 and active change freezes.
 
-If the user can read $all, the list includes requests that no worker has picked up yet. It also includes requests that
-were rejected because another update was active, if they are among the event store's last 10000 events. Use `status ID`
-for older ones.
+The list includes the requests that no worker has picked up yet, and those of the latest requests that were rejected.
+Use `status ID` for older ones.
 
 --output json prints one update per line, in the format of `status --output json`.
 

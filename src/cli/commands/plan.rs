@@ -8,12 +8,13 @@ use futures::FutureExt;
 use serde::Serialize;
 
 use crate::app::failure::Failure;
+use crate::app::missing_worker::missing_worker;
 use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::queue::updates_ahead;
 use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::validation::KnownCommands;
-use crate::app::waiting_requests::{missing_worker, queued_requests};
+use crate::app::waiting_requests::queued_requests;
 use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::request::{FROM_HELP, RequestArgs};
 use crate::cli::failure::ignore_broken_pipe;

@@ -24,8 +24,9 @@ use crate::domain::words::count;
 use crate::domain::writes::ProbedWrites;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
+use crate::store::streams::probe_stream;
 use crate::views::plain;
-use crate::worker::{PROBE_REPORTED, Probe, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
+use crate::worker::{PROBE_REPORTED, Probe, ProbeReport, REPORT_EVERY, REPORTS_KEPT};
 
 /// The refresh interval of the live status line.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(500);

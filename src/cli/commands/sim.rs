@@ -368,12 +368,7 @@ fn tls_lines(secrets: &Secrets) -> String {
     let users: Vec<&str> = secrets.users().collect();
     let folder = secrets.folder().display();
     let lifetime = if secrets.is_temporary() { " (removed on exit)" } else { "" };
-    format!(
-        "# TLS is enabled, with the users {}. Their files are in {folder}{lifetime}. Run once, as admin:\n\
-         #   esdb-rollout init --worker-user {WORKER} --credentials-file {}\n",
-        users.join(", "),
-        quoted(&secrets.credentials_file("admin").to_string_lossy())
-    )
+    format!("# TLS is enabled, with the users {}. Their files are in {folder}{lifetime}.\n", users.join(", "))
 }
 
 #[cfg(test)]

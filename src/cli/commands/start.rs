@@ -8,6 +8,7 @@ use futures::FutureExt;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::app::failure::Failure;
+use crate::app::missing_worker::missing_worker;
 use crate::app::names::fresh_id;
 use crate::app::request::Submission;
 use crate::app::start::submit;
@@ -15,7 +16,7 @@ use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{Replacement, is_same_request, unfinished_update};
 use crate::app::validation::{KnownCommands, validate};
-use crate::app::waiting_requests::{is_initialized, missing_worker};
+use crate::app::waiting_requests::is_initialized;
 use crate::cli::args::duration::duration;
 use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::output::JSON_HELP;
@@ -152,7 +153,7 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
 
     let mut delays = Delays { start: not_yet(&submission.request, clock.wall()), freeze: None };
     let update = UpdateId(fresh_id());
-    submit(update, &submission, &polls.members(&cluster).await, log, clock).await?;
+    submit(update, &submission, &polls.members(&cluster).await, config.store_terms(&cluster), log, clock).await?;
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }

@@ -9,15 +9,15 @@ use tokio::sync::watch;
 use crate::app::admissions::admissions;
 use crate::app::failure::Failure;
 use crate::cli::args::worker::WorkerArgs;
-use crate::cli::output::advice::may_not_read_all;
 use crate::cli::output::print::note;
 use crate::cli::signals;
 use crate::domain::ids::{ClusterName, NodeName, WorkerName};
 use crate::domain::reason::NODE_NOT_REACHED;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
+use crate::store::reads::read_history;
 use crate::update::{Activity, History};
-use crate::worker::{Commands, StartPoint, Stop, Worker, WorkerError, read_history};
+use crate::worker::{Commands, StartPoint, Stop, Worker, WorkerError};
 
 /// Runs a worker. The first SIGTERM or SIGINT stops it at a safe point, and the second stops it immediately.
 pub(crate) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Commands>) -> Result<Exit, Failure> {
@@ -89,9 +89,10 @@ pub(crate) fn worker_failure(error: WorkerError) -> Failure {
         WorkerError::Store(_) => {
             Failure::unreachable(format!("{error}; check the event store and its user's permissions"))
         }
-        WorkerError::MayNotReadAll(error) => may_not_read_all(error),
         WorkerError::NoHeartbeat(_) => Failure::unreachable(error),
-        WorkerError::NotInitialised | WorkerError::NamesakeAlive(_) => Failure::usage(error),
+        WorkerError::NotInitialised | WorkerError::OpenStore(_) | WorkerError::NamesakeAlive(_) => {
+            Failure::usage(error)
+        }
         WorkerError::OtherCluster(_) => Failure::refused(error),
         WorkerError::Died(_) => Failure::other(anyhow::Error::new(error).context(RESTART_REMEDY)),
     }

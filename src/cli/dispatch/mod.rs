@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::sync::OnceCell;
 
+use crate::app::append::protect_if_new;
 use crate::app::failure::Failure;
 use crate::app::first_write::{self, FirstWrite, candidates};
 use crate::app::names::cluster_or_only;
@@ -36,7 +37,7 @@ use crate::cli::output::{console, log_lines};
 use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::{confirm, require_consent};
-use crate::cli::queries::read_all;
+use crate::cli::queries::permissions;
 use crate::cli::service;
 use crate::cli::wire::write_guard::WriteGuard;
 use crate::cli::wire::{
@@ -53,8 +54,9 @@ use crate::notify::{Notifier, Successor, look_out_for_aws};
 use crate::ports::{Clock, EventLog, SystemClock};
 use crate::runner::Configured;
 use crate::serve::ServeArgs;
+use crate::store::streams::probe_stream;
 use crate::views::screen::Form;
-use crate::worker::{ClusterHandle, Worker, probe_stream};
+use crate::worker::{ClusterHandle, Worker};
 
 /// How long a stopping worker waits for its pending notifications to be delivered.
 const NOTIFY_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -257,7 +259,7 @@ async fn show_plan(
         commands: KnownCommands::of_client(config),
         standing_worker: config.standing_worker,
     };
-    let permission = read_all::check_for_plan(config, log);
+    let permission = permissions::check_for_plan(config, log);
     let shown = plan::show(&args, context, submission, log, permission, first_writes, Arc::new(clock.clone()));
     let (exit, _) = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock));
     exit
@@ -316,7 +318,7 @@ async fn run_worker(
     if let Some(tokens) = &serve.tokens {
         notify.hide(tokens);
     }
-    let notifier = notifier(notify, &worker)?;
+    let notifier = notifier(notify, &mut worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
     let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
 
@@ -398,7 +400,7 @@ async fn run_apply(
     args: &apply::ApplyArgs,
     config: &Config,
     keyboard: Option<Keyboard>,
-    Prepared { task, worker, fleets }: Prepared,
+    Prepared { task, mut worker, fleets }: Prepared,
 ) -> Result<Exit, Failure> {
     let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(config) });
     let mut notify = config.notify.clone();
@@ -407,7 +409,7 @@ async fn run_apply(
     }
     // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
     // workers are down.
-    let template = Notifier { heartbeat: None, ..notifier(notify, &worker)? };
+    let template = Notifier { heartbeat: None, ..notifier(notify, &mut worker)? };
     let worker_starts = Arc::new(tokio::sync::Notify::new());
     let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
 
@@ -416,7 +418,6 @@ async fn run_apply(
     foreground.known_commands = KnownCommands::of_client(config);
     foreground.keyboard = keyboard;
     foreground.expects_a_worker = config.standing_worker;
-    foreground.store_user = read_all::store_user(config);
     for name in config.clusters.keys() {
         if let Some(warning) = probe_warning(config, name) {
             foreground.probe_warnings.insert(name.clone(), warning);
@@ -480,5 +481,6 @@ async fn probe_writes(
     for write in first_writes(&store, config, probed).await? {
         confirm(&write, config, keyboard).await?;
     }
+    protect_if_new(&*store, config, &name).await?;
     probe::run(args, name, client, store, Arc::new(clock)).await
 }

@@ -3,22 +3,9 @@
 use std::path::Path;
 
 use crate::app::access::{Need, Streams, describe, join_the_operators};
-use crate::app::failure::Failure;
 use crate::codec::access::Method;
 use crate::config::{Config, DEFAULT_FILE, Overrides, without_password};
-use crate::ports::ReadError;
 use crate::views::{plain, quoted};
-
-/// Converts an error from reading `$all`. If access was denied, adds the command that grants it to the worker's user.
-pub(crate) fn may_not_read_all(error: ReadError) -> Failure {
-    match error {
-        ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
-            "{error}; an admin must grant the worker's user permission to read $all: `{}`",
-            init_command("USER", &Config::default())
-        )),
-        ReadError::Unavailable { .. } | ReadError::Refused { .. } => Failure::from(error),
-    }
-}
 
 /// The permissions that a user lacks.
 pub(crate) struct Denial<'a> {
@@ -81,12 +68,24 @@ impl Denial<'_> {
         if self.is_no_operator() {
             return plain(&join_the_operators(self.user));
         }
-        if self.includes_new_streams() { grant_command(self.user, config) } else { init_command(self.user, config) }
+        if !self.includes_new_streams() {
+            return init_command(self.user, config);
+        }
+
+        // A team's own deployment of the default ACL would undo the grant.
+        let grant = grant_command(self.user, config);
+        plain(&format!("add user `{}` to a group that the default ACL admits, or else run once: {grant}", self.user))
     }
 
     pub fn remedy(&self, config: &Config) -> String {
         let fix = self.fix(config);
-        if self.is_no_operator() { fix } else { format!("an admin must run once: {fix}") }
+        if self.is_no_operator() {
+            fix
+        } else if self.includes_new_streams() {
+            format!("an admin must {fix}")
+        } else {
+            format!("an admin must run once: {fix}")
+        }
     }
 
     /// The summary, followed by the remedy.

@@ -13,10 +13,10 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
 use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, StoreProbe};
+use crate::store::heartbeats::has_no_standing_worker;
 use crate::views::hearing::Hearing;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::views::{plain, short_seconds};
-use crate::worker::session::Heartbeats;
 use crate::worker::{events_of_aws, listen, read_without_leader};
 
 /// The interval between heartbeat reads while a worker may be unresponsive.
@@ -27,7 +27,7 @@ pub async fn of_worker(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> 
     of_workers(log, clock, &[state]).await.pop().unwrap_or_default()
 }
 
-/// Whether an `apply` ran this update, and the recent events show no standing worker for its cluster.
+/// Whether an `apply` ran this update, and its cluster has had no standing worker recently.
 pub(crate) async fn has_only_apply(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> bool {
     let Some(holder) = &state.holder else { return false };
     let Some(request) = &state.request else { return false };
@@ -38,7 +38,7 @@ pub(crate) async fn has_only_apply(log: &dyn EventLog, clock: &dyn Clock, state:
         return false;
     }
 
-    Heartbeats::new(Some(request.cluster.clone()), clock.now()).finds_none_recently(log).await
+    has_no_standing_worker(log, &request.cluster, clock.wall()).await
 }
 
 /// An update together with the observations made when it was read.

@@ -10,4 +10,4 @@ pub(super) mod kept_nodes;
 #[cfg(feature = "esdb")]
 pub(super) mod membership;
 #[cfg(feature = "esdb")]
-pub(super) mod read_all;
+pub(super) mod permissions;

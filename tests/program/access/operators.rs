@@ -1,4 +1,4 @@
-//! After an admin's `init`, only operators can control updates. The user `app` has no group, and uses curl.
+//! In a restricted event store, only operators can control updates. The user `app` has no group, and uses curl.
 
 use std::convert::identity;
 use std::time::Duration;
@@ -16,22 +16,23 @@ use crate::support::tools;
 
 const INIT: &str = "esdb-rollout init --worker-user rollout --credentials-file ADMIN.cred";
 const AS_JOINER: &str = "ESDB_ROLLOUT_STORE_USER=joiner ESDB_ROLLOUT_STORE_PASSWORD=secret";
+const AS_ADMIN: &str = "ESDB_ROLLOUT_STORE_USER=admin ESDB_ROLLOUT_STORE_PASSWORD=secret";
 const AS_APP: &str = "ESDB_ROLLOUT_STORE_USER=app ESDB_ROLLOUT_STORE_PASSWORD=secret";
 
-fn configured() -> Fixture {
+pub(super) fn configured() -> Fixture {
     let fixture = start_with(VERSION, identity, true);
-    setup(&fixture, "rollout", "--cluster prod");
+    setup(&fixture, "ops", "--cluster prod");
     fixture
 }
 
 /// Sends a request about a stream as `app`, and returns the HTTP status.
-fn call_as_app(fixture: &Fixture, path: &str, options: &[&str]) -> String {
+pub(super) fn call_as_app(fixture: &Fixture, path: &str, options: &[&str]) -> String {
     let url = format!("https://{}/streams/{path}", fixture.node(1));
     let line = ["-sS", "-o", "/dev/null", "-w", "%{http_code}", "--cacert", "ca.pem", "-u", "app:secret", &url];
     fixture.program("curl", &line).args(&["--http1.1", "--location-trusted"]).args(options).run_ok()
 }
 
-fn append_as_app(fixture: &Fixture, path: &str, event_type: &str, data: &Value) -> String {
+pub(super) fn append_as_app(fixture: &Fixture, path: &str, event_type: &str, data: &Value) -> String {
     let id = Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{path}{event_type}{data}").as_bytes());
     let headers = [format!("ES-EventType: {event_type}"), format!("ES-EventId: {id}")];
     let json = "Content-Type: application/json";
@@ -40,7 +41,7 @@ fn append_as_app(fixture: &Fixture, path: &str, event_type: &str, data: &Value) 
 
 /// Checks that `app` can neither append to these streams, nor change their metadata, nor delete them.
 #[track_caller]
-fn assert_closed_to_app(fixture: &Fixture, streams: &[String]) {
+pub(super) fn assert_closed_to_app(fixture: &Fixture, streams: &[String]) {
     for stream in streams {
         let statuses = [
             append_as_app(fixture, stream, "ApprovalGranted", &json!({})),
@@ -52,7 +53,7 @@ fn assert_closed_to_app(fixture: &Fixture, streams: &[String]) {
 }
 
 /// Our streams that have events, and those with fixed names.
-fn our_streams(fixture: &Fixture) -> Vec<String> {
+pub(super) fn our_streams(fixture: &Fixture) -> Vec<String> {
     let mut streams: Vec<String> = events(fixture).into_iter().map(|(stream, _)| stream).collect();
     streams.retain(|stream| ["clusterUpdate-", "update", "probe"].iter().any(|prefix| stream.starts_with(prefix)));
     streams.extend(["frozenCluster-prod", "probedCluster-prod", "updateFailures", "updateWorkerNext"].map(Into::into));
@@ -61,7 +62,7 @@ fn our_streams(fixture: &Fixture) -> Vec<String> {
     streams
 }
 
-fn wait_for_event(fixture: &Fixture, update: &str, event_type: &str) -> Value {
+pub(super) fn wait_for_event(fixture: &Fixture, update: &str, event_type: &str) -> Value {
     let stream = format!("clusterUpdate-{update}");
     wait_for(event_type, 120, || {
         fixture.world().with(|world| {
@@ -71,33 +72,41 @@ fn wait_for_event(fixture: &Fixture, update: &str, event_type: &str) -> Value {
     })
 }
 
-fn first_line(output: &str) -> String {
+pub(super) fn first_line(output: &str) -> String {
     output.lines().next().unwrap().to_owned()
 }
 
 #[test]
 fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     let fixture = configured();
-    append(&fixture, "$$$all", "$metadata", &json!({ "$acl": { "$r": "rollout" } }));
     append(&fixture, "$$frozenCluster-prod", "$metadata", &json!({ "$maxCount": 9, "$acl": { "$r": "$ops" } }));
 
-    // Until an admin runs `init`, updates run and `doctor` fails.
-    shell(&fixture, "esdb-rollout init", 0, &["warning: write access is not restricted", INIT]);
-    assert_eq!(advice(&shell(&fixture, DOCTOR, exit::ERROR, &["the updates of prod"])), INIT);
+    // That metadata is a history, so nothing runs until `init`, or with the key.
+    shell(&fixture, DOCTOR, exit::ERROR, &["the updates of prod", "esdb-rollout init"]);
+    let before = events(&fixture);
+    for command in ["plan", "apply --yes", "start"] {
+        let parts = ["`esdb-rollout init`", "allow_open_store"];
+        shell(&fixture, &format!("esdb-rollout {command} --strategy restart"), exit::REFUSED, &parts);
+    }
+    assert_eq!(events(&fixture), before);
+    let without_the_key = fixture.read(FILE);
+    fixture.write(FILE, without_the_key.replace("[clusters.prod]", "[clusters.prod]\nallow_open_store = true"));
+    shell(&fixture, DOCTOR, 0, &["which `allow_open_store` accepts"]);
     shell(&fixture, "esdb-rollout apply --strategy restart --nodes esdb-1 --yes", 0, &[]);
     let waiting =
         first_line(&shell(&fixture, "esdb-rollout start --target-type m6i.xlarge --gates afterFirst", 0, &[]));
+    fixture.write(FILE, without_the_key);
 
     let before = events(&fixture);
     shell(&fixture, &format!("{INIT} --dry-run"), 0, &["Would restrict", &waiting]);
     shell(&fixture, &INIT.replace("rollout --cred", "app --cred"), exit::REFUSED, &["`app` is no operator"]);
     assert_eq!(events(&fixture), before);
 
-    shell(&fixture, INIT, 0, &["can now control the updates of prod", &waiting]);
+    shell(&fixture, "esdb-rollout init", 0, &["can now control the updates of prod", &waiting]);
     shell(&fixture, DOCTOR, 0, &["restricted to operators"]);
     assert_closed_to_app(&fixture, &our_streams(&fixture));
     let operators = ["$admins", "$ops", "esdb-rollout"];
-    let acl = json!({ "$r": "$ops", "$w": operators, "$d": operators, "$mw": operators });
+    let acl = json!({ "$r": "$ops", "$w": operators, "$d": ["$admins"], "$mw": operators });
     assert_eq!(last_event(&fixture, "$$frozenCluster-prod"), json!({ "$maxCount": 9, "$acl": acl }));
 
     // Applications keep their streams, and get no way in.
@@ -113,8 +122,8 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     assert_eq!(append_as_app(&fixture, &format!("clusterUpdate-{forged}"), "UpdateRequested", &request), "201");
     let before = events(&fixture);
     shell(&fixture, INIT, 0, &["already restricted"]);
-    shell(&fixture, &format!("esdb-rollout apply --update {forged} --yes"), exit::REFUSED, &["no operator reserved"]);
-    shell(&fixture, &format!("esdb-rollout status {forged}"), 0, &["no operator reserved"]);
+    shell(&fixture, &format!("esdb-rollout apply --update {forged} --yes"), exit::REFUSED, &["no operator has listed"]);
+    shell(&fixture, &format!("esdb-rollout status {forged}"), 0, &["no operator has listed"]);
     assert!(!shell(&fixture, "esdb-rollout list", 0, &[&waiting]).contains(&forged.to_string()));
     assert_eq!(events(&fixture), before);
 
@@ -134,8 +143,8 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
 
     // `doctor` notices an update without a lock, and `init` restores that.
     append(&fixture, &format!("$$clusterUpdate-{waiting}"), "$metadata", &json!({}));
-    shell(&fixture, DOCTOR, exit::ERROR, &["not restricted", INIT]);
-    shell(&fixture, INIT, 0, &[]);
+    shell(&fixture, DOCTOR, exit::ERROR, &["has no lock", "esdb-rollout init"]);
+    shell(&fixture, "esdb-rollout init", 0, &[]);
     assert_closed_to_app(&fixture, &[format!("clusterUpdate-{waiting}")]);
 
     shell(&fixture, &format!("{AS_JOINER} esdb-rollout approve {waiting} --answers {gate}"), 0, &[]);
@@ -151,10 +160,9 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
 }
 
 #[test]
-fn a_standing_worker_serves_the_api_and_the_examples_and_rejects_other_users() {
+fn a_standing_worker_serves_the_api_and_the_examples_and_ignores_other_users() {
     let fixture = configured();
     fixture.write(FILE, fixture.read(FILE).replace("standing_worker = false", ""));
-    shell(&fixture, INIT, 0, &[]);
     fixture.write("tokens", "ada start 0123456789abcdef0123456789abcdef\n");
     let api = fixture.node(9);
     let worker = fixture.command(&["worker", "--name", "w1", "--listen", &api, "--tokens", "tokens"]).spawn("worker");
@@ -174,20 +182,17 @@ fn a_standing_worker_serves_the_api_and_the_examples_and_rejects_other_users() {
     assert_eq!([put(&booked), put(&booked)], ["201"; 2]);
     wait_for_event(&fixture, &booked.to_string(), "WorkerAssigned");
 
-    // A request of `app` is rejected before it supersedes anything, and nobody can repeat it.
+    // A request of `app` gets no response, and supersedes nothing.
     let forged = Uuid::from_u128(2);
     let request = json!({ "cluster": "prod", "targetInstanceType": "m6i.2xlarge", "supersedes": booked });
     append_as_app(&fixture, &format!("clusterUpdate-{forged}"), "UpdateRequested", &request);
-    assert_eq!(wait_for_event(&fixture, &forged.to_string(), "UpdateRejected")["reasons"][0]["code"], "notReserved");
-    assert!(fixture.history(&booked.to_string()).iter().all(|event| event["type"] != "CancelRequested"));
-    shell(&fixture, &format!("esdb-rollout retry {forged}"), exit::REFUSED, &["no operator reserved"]);
 
     // The API refuses an ID whose stream `app` has prepared, even with the event ID of the same request.
     let prepared = Uuid::from_u128(3);
     append_as_app(&fixture, &format!("clusterUpdate-{prepared}/metadata"), "$metadata", &json!({ "$maxCount": 1 }));
     assert_eq!([put(&forged), put(&prepared)], ["409"; 2]);
 
-    // Each example gets another reserved ID, so the worker finds the cluster busy.
+    // Each example gets another offered ID, so the worker finds the cluster busy.
     fixture.write(".curlrc", "user = \"joiner:secret\"\ncacert = \"ca.pem\"\n");
     let node = fixture.node(1);
     let mut examples = vec![format!("sh {REPOSITORY}/tests/curl/update.sh https://{node}"); 2];
@@ -208,19 +213,24 @@ fn a_standing_worker_serves_the_api_and_the_examples_and_rejects_other_users() {
         );
     }
 
+    assert_eq!(fixture.history(&forged.to_string()).len(), 1);
+    assert!(fixture.history(&booked.to_string()).iter().all(|event| event["type"] != "CancelRequested"));
+    shell(&fixture, "esdb-rollout list", 0, &["rejected"]);
+
     let offered = last_event(&fixture, "updateWorkerNext")["update"].as_str().unwrap().to_owned();
     let streams = [format!("clusterUpdate-{offered}"), format!("clusterUpdate-{booked}"), "updateWorker-w1".into()];
     assert_closed_to_app(&fixture, &streams);
 }
 
 #[test]
-fn with_stream_policies_init_restricts_the_prefixes_and_needs_no_reservation() {
+fn with_stream_policies_init_restricts_the_prefixes_and_locks_nothing() {
     let fixture = start_with(VERSION, identity, true);
     select_policies(&fixture);
     append(&fixture, "$policies", "$policy-updated", &policies());
     setup(&fixture, "rollout", "--cluster prod");
     shell(&fixture, INIT, 0, &["can now control the updates of prod"]);
-    shell(&fixture, DOCTOR, 0, &["by the stream policies"]);
+    shell(&fixture, DOCTOR, 0, &["unverified", "by the stream policies"]);
+    shell(&fixture, &format!("{AS_ADMIN} {DOCTOR}"), 0, &["restricted to operators, by the stream policies"]);
 
     let before = events(&fixture);
     shell(&fixture, INIT, 0, &["already restricted"]);
@@ -231,5 +241,10 @@ fn with_stream_policies_init_restricts_the_prefixes_and_needs_no_reservation() {
 
     assert_eq!(append_as_app(&fixture, "invoice-1", "InvoiceSent", &json!({})), "201");
     shell(&fixture, &format!("{AS_JOINER} esdb-rollout freeze --until 1h"), 0, &[]);
-    assert_eq!(last_event(&fixture, "updateWorkerNext"), Value::Null);
+    let offered = last_event(&fixture, "updateWorkerNext")["update"].as_str().unwrap().to_owned();
+    assert_eq!(last_event(&fixture, &format!("$$clusterUpdate-{offered}")), Value::Null);
+
+    // The team's own deployment replaces the rules.
+    append(&fixture, "$policies", "$policy-updated", &policies());
+    shell(&fixture, &format!("{AS_ADMIN} {DOCTOR}"), exit::ERROR, &["has no effect"]);
 }

@@ -120,6 +120,7 @@ impl Running {
         let on = Occasion::ALL.into();
         let receiver = inbox.clone();
         let notifier = Notifier {
+            changes: Default::default(),
             writer: worker.writer.clone(),
             clusters: vec!["prod".into()],
             log: rig.log.clone(),

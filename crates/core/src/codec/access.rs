@@ -1,8 +1,4 @@
-//! The stored form of write access: locks, the restriction that `init` records, and reservations.
-//!
-//! Events have no author, and ACLs have no prefixes, so any user can create the stream of an update. A lock on that
-//! stream proves nothing either, because the server authorises an append at its first message, which may precede the
-//! lock. A request is therefore trusted only if its ID is listed in a stream that only operators can write.
+//! The stored form of write access: locks, the record of a restriction, the entries of the index, and the offer.
 
 use std::collections::BTreeSet;
 
@@ -19,20 +15,24 @@ use crate::ports::{NewEvent, StoredEvent};
 /// The group for operators that are neither admins nor in `$ops`.
 pub const GROUP: &str = "esdb-rollout";
 
-/// The groups of operators. A lock names no user, because one who is added later must be able to take over.
-pub const OPERATORS: [&str; 3] = ["$admins", "$ops", GROUP];
+pub const ADMINS: &str = "$admins";
 
-/// The permissions that only operators have: write, delete, and write metadata.
+/// The groups of operators. A lock names no user, because one who is added later must be able to take over.
+pub const OPERATORS: [&str; 3] = [ADMINS, "$ops", GROUP];
+
+/// The permissions that no other user has: write, delete, and write metadata.
 pub const LOCKED_PERMISSIONS: [&str; 3] = ["$w", "$d", "$mw"];
 
 const RESTRICTED: &str = "AccessRestricted";
+const LISTED: &str = "UpdateListed";
+/// The event type of an offer. Earlier releases also wrote it to the index, before the request.
 const RESERVED: &str = "UpdateReserved";
 
 /// What keeps other users from writing this program's streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Method {
-    /// Each stream is locked, and each request needs a reservation.
+    /// Each stream is locked.
     StreamAcls,
     StreamPolicies,
     /// The default ACL already admits no other user.
@@ -43,7 +43,6 @@ pub enum Method {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restriction {
     pub method: Method,
-    /// The clusters for which an admin has run `init`.
     pub clusters: BTreeSet<ClusterName>,
 }
 
@@ -63,38 +62,84 @@ impl Restriction {
         self.method == Method::StreamAcls
     }
 
-    pub fn requires_reservation(&self, cluster: &ClusterName) -> bool {
+    /// Whether only the index tells an operator's request for the cluster from another user's.
+    pub fn relies_on_the_index(&self, cluster: &ClusterName) -> bool {
         self.uses_locks() && self.clusters.contains(cluster)
     }
 }
 
-/// A stream's metadata with the lock, and with everything else that it had.
+/// A stream's metadata with the lock, and with everything else of it that the server can read.
 pub fn with_lock(metadata: &Value) -> Value {
-    // The server ignores metadata or an ACL that is not an object, so nothing is lost by replacing it.
-    let mut fields = metadata.as_object().cloned().unwrap_or_default();
     let mut acl: Map<String, Value> = metadata["$acl"].as_object().cloned().unwrap_or_default();
-    for permission in LOCKED_PERMISSIONS {
-        acl.insert(permission.to_owned(), json!(OPERATORS));
-    }
+    acl.retain(|permission, roles| is_valid_permission(permission, roles));
+    acl.insert("$w".to_owned(), json!(OPERATORS));
+    acl.insert("$d".to_owned(), json!([ADMINS]));
+    acl.insert("$mw".to_owned(), json!(OPERATORS));
+
+    let mut fields = metadata.as_object().cloned().unwrap_or_default();
+    fields.retain(|key, value| is_valid_field(key, value));
     fields.insert("$acl".to_owned(), acl.into());
     fields.into()
 }
 
+/// The server ignores all of a stream's metadata, including its ACL, if a key that it knows has another type.
+fn is_valid_field(key: &str, value: &Value) -> bool {
+    match key {
+        "$maxCount" | "$maxAge" | "$tb" | "$cacheControl" => value.is_i64(),
+        "$tmp" => value.is_boolean(),
+        _ => true,
+    }
+}
+
+fn is_valid_permission(permission: &str, roles: &Value) -> bool {
+    let are_names = roles.is_string() || roles.as_array().is_some_and(|roles| roles.iter().all(Value::is_string));
+    ["$r", "$w", "$d", "$mr", "$mw"].contains(&permission) && are_names
+}
+
+/// A lock in its current form. Earlier releases let all operators delete.
+fn in_current_form(metadata: &Value) -> Value {
+    let mut metadata = metadata.clone();
+    if metadata["$acl"]["$d"] == json!(OPERATORS) {
+        metadata["$acl"]["$d"] = json!([ADMINS]);
+    }
+    metadata
+}
+
 pub fn is_locked(metadata: &Value) -> bool {
-    with_lock(metadata) == *metadata
+    with_lock(metadata) == in_current_form(metadata)
 }
 
-/// Whether an update's stream may be reserved. Other metadata could hide another user's events, or expire ours.
-pub fn is_reservable(metadata: &Value, has_events: bool) -> bool {
-    !has_events && *metadata == with_lock(&Value::Null)
+/// Whether the metadata is a lock and nothing else.
+pub fn is_bare_lock(metadata: &Value) -> bool {
+    with_lock(&Value::Null) == in_current_form(metadata)
 }
 
-/// Encodes `UpdateReserved` for the revision after `last`.
-pub fn encode_reservation(update: UpdateId, stream: &StreamName, last: Option<Revision>) -> NewEvent {
+/// An entry of the index.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listing {
+    pub update: UpdateId,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<ClusterName>,
+}
+
+impl Listing {
+    pub fn decode(stored: &StoredEvent) -> Option<Self> {
+        if ![LISTED, RESERVED].contains(&stored.event_type.as_str()) {
+            return None;
+        }
+        Self::deserialize(&stored.data).ok()
+    }
+
+    pub fn encode(&self, stream: &StreamName, last: Option<Revision>) -> NewEvent {
+        event_after(stream, last, LISTED, json!(self))
+    }
+}
+
+pub fn encode_offer(update: UpdateId, stream: &StreamName, last: Option<Revision>) -> NewEvent {
     event_after(stream, last, RESERVED, json!({ "update": update }))
 }
 
-pub fn decode_reservation(stored: &StoredEvent) -> Option<UpdateId> {
+pub fn decode_offer(stored: &StoredEvent) -> Option<UpdateId> {
     if stored.event_type != RESERVED {
         return None;
     }
@@ -107,15 +152,52 @@ pub fn event_after(stream: &StreamName, last: Option<Revision>, event_type: &str
     NewEvent { id, event_type: event_type.to_owned(), data, metadata: Value::Null }
 }
 
-/// Why a request without a reservation never runs.
-pub fn not_reserved() -> Reason {
+/// Why an unlisted request never runs.
+pub fn not_listed() -> Reason {
     Reason::of(
         Code::NOT_RESERVED,
-        "no operator reserved this request's ID, so any database user may have written it",
-        "a request under a reserved ID",
+        "no operator has listed this request, so any database user may have written it, or its requester was interrupted",
+        "a listed request",
         format!(
             "if you made the request, make it again with the current version of esdb-rollout, or append it under the \
              ID in the stream {NEXT_STREAM} (docs/reference/events.md)"
         ),
     )
+}
+
+/// Why others than operators can control a cluster's updates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Opening {
+    NoUsers,
+    /// The streams were used before they were locked, or have lost their locks.
+    History,
+    /// Locks cannot restrict it.
+    NoLocks,
+}
+
+impl Opening {
+    pub fn found(self, cluster: &ClusterName) -> String {
+        match self {
+            Self::NoUsers => {
+                format!("the event store has no users, so whoever can reach it can control the updates of {cluster}")
+            }
+            Self::History | Self::NoLocks => {
+                format!("write access is not restricted, so any database user may control the updates of {cluster}")
+            }
+        }
+    }
+
+    pub fn remedy(self, cluster: &ClusterName) -> String {
+        let fix = match self {
+            Self::NoUsers => "use an event store with TLS and users",
+            Self::History => "restrict it once: `esdb-rollout init`",
+            Self::NoLocks => "let an admin restrict it once: `esdb-rollout init --credentials-file ADMIN.cred`",
+        };
+        format!("{fix}; or accept that with `allow_open_store = true` under [clusters.{cluster}]")
+    }
+
+    pub fn refusal(self, cluster: &ClusterName) -> Reason {
+        let wanted = "an event store in which only operators can control updates";
+        Reason::of(Code::STORE_OPEN, self.found(cluster), wanted, self.remedy(cluster))
+    }
 }

@@ -87,23 +87,33 @@ pub struct SilentFor {
     pub seconds: f64,
 }
 
-/// The discovery checkpoint: every command up to this position of the global log has been admitted or responded to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The discovery checkpoint.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CheckpointMoved {
+    /// With `prepare`, the position up to which `$all` has been processed. It moves only in a store without users.
     pub commit: u64,
     pub prepare: u64,
+    /// The revision of the first entry of the index that has not been processed.
+    #[serde(default)]
+    pub next_entry: u64,
+    /// The earlier entries that have neither a lease holder nor an end, oldest first.
+    #[serde(default)]
+    pub waiting: Vec<UpdateId>,
+    /// The standing workers.
+    #[serde(default)]
+    pub workers: Vec<WorkerName>,
+}
+
+impl CheckpointMoved {
+    pub fn position(&self) -> Position {
+        Position { commit: self.commit, prepare: self.prepare }
+    }
 }
 
 impl From<Position> for CheckpointMoved {
     fn from(p: Position) -> Self {
-        Self { commit: p.commit, prepare: p.prepare }
-    }
-}
-
-impl From<CheckpointMoved> for Position {
-    fn from(c: CheckpointMoved) -> Self {
-        Self { commit: c.commit, prepare: c.prepare }
+        Self { commit: p.commit, prepare: p.prepare, ..Self::default() }
     }
 }
 

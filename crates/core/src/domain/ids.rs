@@ -84,11 +84,11 @@ pub const ADMISSION_PREFIX: &str = "updatedCluster-";
 pub const WORKER_PREFIX: &str = "updateWorker-";
 /// The stream of the discovery checkpoint.
 pub const CHECKPOINT_STREAM: &str = "updateWorkerCheckpoint";
-/// The stream in which `init` records how write access is restricted.
+/// The stream that records how write access is restricted.
 pub const ACCESS_STREAM: &str = "updateWorkerAccess";
-/// The stream that lists the IDs of the updates that operators have reserved.
-pub const RESERVED_STREAM: &str = "updateWorkerReserved";
-/// The stream whose last event offers an unused reservation to other clients.
+/// The index of requests.
+pub const INDEX_STREAM: &str = "updateWorkerReserved";
+/// The stream whose last event offers an unused ID to other clients.
 pub const NEXT_STREAM: &str = "updateWorkerNext";
 
 impl UpdateId {

@@ -263,6 +263,7 @@ reasons! {
     STORE_AWAY = "storeAway",
     STORE_LOST = "storeLost",
     STORE_NOT_INITIALISED = "storeNotInitialised",
+    STORE_OPEN = "storeOpen",
     /// Error code: the call was never made, because the event store acknowledged every intent too late.
     STORE_SLOW = "storeSlow",
     SURVEYING = "surveying",

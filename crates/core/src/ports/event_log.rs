@@ -18,6 +18,11 @@ pub struct Position {
     pub prepare: u64,
 }
 
+impl Position {
+    /// The position of a checkpoint that has processed nothing.
+    pub const START: Self = Self { commit: 0, prepare: 0 };
+}
+
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "C:{}/P:{}", self.commit, self.prepare)
@@ -127,6 +132,12 @@ pub enum StartFrom {
     After(Position),
 }
 
+impl StartFrom {
+    pub fn after(position: Position) -> Self {
+        if position == Position::START { Self::Beginning } else { Self::After(position) }
+    }
+}
+
 /// An item of a subscription. A subscription never ends: after any failure, the adapter resumes it from its last
 /// position.
 #[derive(Clone, Debug, PartialEq)]
@@ -191,12 +202,14 @@ pub trait EventLog: Send + Sync {
     /// Subscribes to the global log, filtered by stream name prefix. Drop the receiver to unsubscribe.
     async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed>;
 
+    /// Subscribes to a stream, which need not exist yet, from the event at `from`. Drop the receiver to unsubscribe.
+    async fn subscribe_to_stream(&self, stream: &StreamName, from: Revision) -> mpsc::Receiver<Feed>;
+
     /// Sets a stream's `$maxCount`. Returns whether it had to be changed.
     async fn set_max_count(&self, stream: &StreamName, max_count: u64) -> Result<bool, AppendError>;
 
-    /// Allows a user to read the global log, by adding it to `$r` in the log's `$acl`. Returns whether the ACL had to
-    /// be changed. Needs a member of `$admins` on a secure store.
-    async fn let_read_all(&self, user: &str) -> Result<bool, AppendError>;
+    /// False only if the event store is known to run without authentication, in which case it ignores ACLs.
+    async fn has_users(&self) -> bool;
 
     /// Whether the user exists, or `None` if that is unknown. Only members of `$admins` can find out.
     async fn has_user(&self, _name: &str) -> Option<bool> {

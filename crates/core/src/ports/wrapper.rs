@@ -88,11 +88,12 @@ responses!(
     Option<bool>, Option<View>, Inspection, StoreProbe, Vec<LocalRead>, mpsc::Receiver<Feed>
 );
 
-/// Declares a port's wrapper trait, and implements the port for each wrapper.
+/// Declares a port's wrapper trait, and implements the port for each wrapper. A `cached` method counts as no call.
 macro_rules! wrapper {
     (
         $wrapper:ident for $port:ident;
         $(fn $getter:ident() -> $value:ty;)*
+        $(cached fn $cached:ident() -> $cached_value:ty;)*
         $(async fn $name:ident($($argument:ident: $type:ty),*) -> $response:ty = $kind:ident($target:expr);)*
     ) => {
         /// Has the methods of the port, and forwards each by default.
@@ -113,6 +114,10 @@ macro_rules! wrapper {
                 self.inner().$getter()
             })*
 
+            $(fn $cached(&self) -> impl Future<Output = $cached_value> + Send {
+                self.inner().$cached()
+            })*
+
             $(fn $name(&self, $($argument: $type),*) -> impl Future<Output = $response> + Send {
                 async move {
                     let call = Call { name: stringify!($name), kind: Kind::$kind, target: $target };
@@ -128,6 +133,10 @@ macro_rules! wrapper {
                 $wrapper::$getter(self)
             })*
 
+            $(async fn $cached(&self) -> $cached_value {
+                $wrapper::$cached(self).await
+            })*
+
             $(async fn $name(&self, $($argument: $type),*) -> $response {
                 $wrapper::$name(self, $($argument),*).await
             })*
@@ -140,6 +149,7 @@ type Ec2<T> = Result<T, FleetError>;
 
 wrapper! {
     LogWrapper for EventLog;
+    cached fn has_users() -> bool;
     async fn append(s: &StreamName, expected: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError>
         = Append(&s.0);
     async fn read(s: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> = Read(&s.0);
@@ -149,8 +159,8 @@ wrapper! {
         = Read("$all");
     async fn subscribe(from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed>
         = Subscribe(prefixes.first().unwrap_or(&"$all"));
+    async fn subscribe_to_stream(s: &StreamName, from: Revision) -> mpsc::Receiver<Feed> = Subscribe(&s.0);
     async fn set_max_count(s: &StreamName, count: u64) -> Result<bool, AppendError> = Read(&s.0);
-    async fn let_read_all(user: &str) -> Result<bool, AppendError> = Read("$all");
     async fn has_user(name: &str) -> Option<bool> = Read("");
     async fn read_everywhere(s: &StreamName) -> Vec<LocalRead> = Read(&s.0);
     async fn membership() -> Option<View> = Read("gossip");

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
+use super::subscription::Source;
 use super::{NODE_TIMEOUT, SimPorts, Unreachable, WINDOW};
 use crate::model::{
     AllStart, Direction, ExpectedRevision, NodeIx, NotHandled, ProposedEvent, Reachability, ReadOutcome, Record,
@@ -385,7 +386,17 @@ impl EventLog for SimPorts {
 
     async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed> {
         let (to, feed) = mpsc::channel(WINDOW);
-        tokio::spawn(self.clone().feed(from, CompiledFilter::stream_prefixes(prefixes), to));
+        let next = match from {
+            StartFrom::Beginning => 0,
+            StartFrom::After(position) => position.commit + 1,
+        };
+        tokio::spawn(self.clone().feed(Source::Log(CompiledFilter::stream_prefixes(prefixes)), next, to));
+        feed
+    }
+
+    async fn subscribe_to_stream(&self, stream: &StreamName, from: Revision) -> mpsc::Receiver<Feed> {
+        let (to, feed) = mpsc::channel(WINDOW);
+        tokio::spawn(self.clone().feed(Source::Stream(stream.clone()), from.0, to));
         feed
     }
 
@@ -400,18 +411,8 @@ impl EventLog for SimPorts {
         .await
     }
 
-    async fn let_read_all(&self, user: &str) -> Result<bool, AppendError> {
-        self.change_metadata(&StreamName::from("$all"), |content| {
-            let readers = &mut content.entry("$acl").or_insert_with(|| json!({}))["$r"];
-            let mut list = readers.as_array().cloned().unwrap_or_else(|| vec![json!("$admins")]);
-            if list.contains(&json!(user)) {
-                return false;
-            }
-            list.push(json!(user));
-            *readers = Value::Array(list);
-            true
-        })
-        .await
+    async fn has_users(&self) -> bool {
+        false
     }
 
     async fn membership(&self) -> Option<View> {

@@ -7,9 +7,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::event_log::{RETRY_DELAY, stored};
 use super::{NODE_TIMEOUT, SimPorts, WINDOW};
-use crate::model::{AllStart, Direction, NodeIx, Reachability, ReadOutcome};
-use crate::world::CompiledFilter;
-use esdb_rollout_core::ports::{Feed, Position, StartFrom};
+use crate::model::{AllStart, Direction, NodeIx, Reachability, ReadOutcome, StreamStart};
+use crate::world::{AllPage, CompiledFilter, World};
+use esdb_rollout_core::domain::ids::StreamName;
+use esdb_rollout_core::ports::{Feed, Position};
 
 /// How long a subscription waits for an unresponsive node. With an HTTP/2 keepalive interval and timeout of 10 s each,
 /// the real client was observed to disconnect after 16 s.
@@ -20,13 +21,38 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of scanned records between checkpoints.
 const CHECKPOINT_INTERVAL: usize = 500;
 
-impl SimPorts {
-    /// Runs a subscription until its receiver is dropped.
-    pub(super) async fn feed(self, from: StartFrom, filter: CompiledFilter, to: mpsc::Sender<Feed>) {
-        let mut next = match from {
-            StartFrom::Beginning => 0,
-            StartFrom::After(position) => position.commit + 1,
+/// What a subscription delivers.
+pub(super) enum Source {
+    Log(CompiledFilter),
+    Stream(StreamName),
+}
+
+impl Source {
+    /// Reads from a position of the log, or from a revision of the stream.
+    fn read(&self, world: &World, n: NodeIx, next: u64) -> ReadOutcome<AllPage> {
+        let stream = match self {
+            Self::Log(filter) => {
+                let from = AllStart::Position(next);
+                return world.read_all(n, false, from, Direction::Forwards, Some(filter), WINDOW, None);
+            }
+            Self::Stream(stream) => stream.as_str(),
         };
+
+        let from = StreamStart::Revision(next);
+        let records = match world.read_stream(n, false, stream, from, Direction::Forwards, WINDOW) {
+            ReadOutcome::Found(page) => page.records,
+            ReadOutcome::NoStream => Vec::new(),
+            ReadOutcome::StreamDeleted => return ReadOutcome::StreamDeleted,
+            ReadOutcome::NotHandled(why) => return ReadOutcome::NotHandled(why),
+        };
+        let next = records.last().map_or(next, |last| last.revision + 1);
+        ReadOutcome::Found(AllPage { end: records.len() < WINDOW, records, next, looked: 0, last: None })
+    }
+}
+
+impl SimPorts {
+    /// Runs a subscription from `next` until its receiver is dropped.
+    pub(super) async fn feed(self, source: Source, mut next: u64, to: mpsc::Sender<Feed>) {
         let listen = async {
             loop {
                 let Some(n) = self.find_leader().await else {
@@ -37,7 +63,7 @@ impl SimPorts {
                     sleep(RETRY_DELAY).await;
                     continue;
                 }
-                match self.feed_from(n, &mut next, &filter, &to).await {
+                match self.feed_from(n, &mut next, &source, &to).await {
                     Ok(why) => {
                         if to.send(Feed::Reconnecting(why)).await.is_err() {
                             return;
@@ -60,7 +86,7 @@ impl SimPorts {
         &self,
         n: NodeIx,
         next: &mut u64,
-        filter: &CompiledFilter,
+        source: &Source,
         to: &mpsc::Sender<Feed>,
     ) -> Result<String, mpsc::error::SendError<Feed>> {
         let generation = self.world.with(|w| w.process_generation(n));
@@ -68,10 +94,7 @@ impl SimPorts {
         let mut looked = 0;
         let mut last_response = Instant::now();
         loop {
-            let (readable, page) = self.world.with(|w| {
-                let from = AllStart::Position(*next);
-                (w.readable(n), w.read_all(n, false, from, Direction::Forwards, Some(filter), WINDOW, None))
-            });
+            let (readable, page) = self.world.with(|w| (w.readable(n), source.read(w, n, *next)));
             let news = self.world.news(n, readable);
             if readable.generation != generation {
                 return Ok("the node's process exited".to_owned());
@@ -119,7 +142,7 @@ impl SimPorts {
                 }
                 (Reachability::Answers, ReadOutcome::NotHandled(why)) => return Ok(format!("{why:?}")),
                 (Reachability::Answers, ReadOutcome::NoStream | ReadOutcome::StreamDeleted) => {
-                    return Ok("the log no longer exists".to_owned());
+                    return Ok("the stream no longer exists".to_owned());
                 }
             }
         }

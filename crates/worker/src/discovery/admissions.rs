@@ -11,7 +11,7 @@ use crate::codec::encode_admission;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::{self, AdmissionEvent};
 use crate::ports::{Expected, ReadError};
-use crate::store::{fold_aggregate, recent_admissions};
+use crate::store::reads::{fold_aggregate, recent_admissions};
 use crate::{Shared, WakeUp, Worker, WorkerError};
 
 /// The time that each configured cluster adds to the minimum pause between polls of the admission streams.

@@ -1,4 +1,4 @@
-//! Processes the commands that the subscription finds. A request is admitted or rejected here. Once an update has a
+//! Processes the commands that discovery finds. A request is admitted or rejected here. Once an update has a
 //! lease holder, that worker responds to its other commands.
 //!
 //! Any user may be able to write a stream that looks like an update's. So a stream that lacks revision 0 is neither
@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use tokio::sync::{Notify, watch};
 use uuid::Uuid;
 
 use super::ADMISSION_POLL_INTERVAL;
 use super::admissions::release;
+use super::start::refusal;
 use super::store_failure::{GracePeriod, StoreFailure};
 use crate::backoff::STORE_RETRY_DELAY;
-use crate::codec::access::not_reserved;
+use crate::codec::access::not_listed;
 use crate::codec::{encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::reason::Code;
@@ -23,9 +25,10 @@ use crate::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateR
 use crate::lifecycle::state::{Body, Recorded, State};
 use crate::lifecycle::steps::{answer_command, cancelled_before_plan};
 use crate::plan::ResolvedSpec;
-use crate::ports::{Expected, Position, ReadError};
-use crate::reservations::lacks_reservation;
-use crate::store::{UNTIMED, fold_aggregate, recent_admissions};
+use crate::ports::{Expected, Position};
+use crate::store::reads::{UNTIMED, fold_aggregate, recent_admissions};
+use crate::store::requests::is_trusted;
+use crate::store::waiting::precedes;
 use crate::supersede::{AdmissionDecision, decide_admission};
 use crate::survey::first_gossip;
 use crate::update::Update;
@@ -36,17 +39,40 @@ use crate::{ClusterHandle, Commands, Worker, resolve_spec};
 const MAX_BLOCKING_TIME: Duration = Duration::from_secs(10);
 
 /// How long a command is retried while its stream is denied. That allows for an operator to restore the permission. The
-/// checkpoint cannot pass the command meanwhile, so the time is limited.
+/// checkpoint holds the command meanwhile, so the time is limited.
 const DENIAL_RETRIED_FOR: Duration = Duration::from_secs(60 * 60);
+
+/// How often a waiting request is read if `$all` announces its events. It does not announce a deletion.
+const ANNOUNCED_POLL_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// The outcome of one attempt to process a command.
 enum CommandProgress {
-    /// Nothing is left to do: the update is admitted or has a lease holder, or the command has a response or can get none.
+    /// Nothing is left to do: the update has a lease holder, or the command has a response or can get none.
     Settled,
     /// An event was appended, so the command must be evaluated again.
     Appended,
     /// The update must wait until another one finishes.
     Waits,
+    /// The request is admitted, or is left to another worker. It needs nothing from this one, unless it is withdrawn.
+    Unassigned,
+}
+
+/// Where a command was found.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Origin {
+    /// A request at or before `ignored_until` is not admitted.
+    Index { ignored_until: Position },
+    /// `$all`, which had been handled up to `handled_before`.
+    Log { handled_before: Position },
+    /// The stream of a worker's only update.
+    Scope,
+}
+
+/// What a worker needs to admit a request.
+struct Admitting {
+    commands: Arc<dyn Commands>,
+    /// Triggers a poll of the admission streams.
+    signal: Arc<Notify>,
 }
 
 /// A command that is being processed.
@@ -54,20 +80,41 @@ pub(super) struct PendingCommand {
     pub update: UpdateId,
     /// The command's revision in the update's stream.
     pub at: Revision,
-    /// The log position of this command or an earlier one in its stream, if the subscription delivered it.
-    pub position: Option<Position>,
+    pub origin: Origin,
     /// The last revision that was read from that stream.
     pub seen: Option<Revision>,
+    /// Whether a request stays pending until it has a lease holder or an end.
+    pub keeps_waiting: bool,
+    /// The last revision that `$all` has reported. A change ends a wait early.
+    pub announced: watch::Sender<Revision>,
+    /// The last revision at which the request was [`CommandProgress::Unassigned`].
+    unassigned_at: Option<Revision>,
     /// Whether the command was passed because that stream lacks revision 0.
     is_truncated: bool,
     grace_period: GracePeriod,
-    commands: Arc<dyn Commands>,
+    admitting: Option<Admitting>,
 }
 
 impl PendingCommand {
-    pub fn new(update: UpdateId, at: Revision, position: Option<Position>, commands: Arc<dyn Commands>) -> Self {
-        let grace_period = GracePeriod::default();
-        PendingCommand { update, at, position, seen: None, is_truncated: false, grace_period, commands }
+    /// A command that gets a response only if it withdraws a request.
+    pub fn new(update: UpdateId, at: Revision, origin: Origin) -> Self {
+        PendingCommand {
+            update,
+            at,
+            origin,
+            seen: None,
+            keeps_waiting: false,
+            announced: watch::Sender::new(at),
+            unassigned_at: None,
+            is_truncated: false,
+            grace_period: GracePeriod::default(),
+            admitting: None,
+        }
+    }
+
+    /// Gives the command every response. `signal` is notified after an admission.
+    pub fn admitting(self, commands: Arc<dyn Commands>, signal: Arc<Notify>) -> Self {
+        Self { admitting: Some(Admitting { commands, signal }), ..self }
     }
 
     /// Tries to settle the command while later ones wait. Returns `false` if that takes too long, so that the caller can
@@ -94,7 +141,9 @@ impl PendingCommand {
     /// Returns whether the command is settled. It stops before a long wait only if it `blocks_others`.
     async fn retry(&mut self, worker: &Worker, blocks_others: bool) -> bool {
         let update = self.update;
+        let mut announced = self.announced.subscribe();
         loop {
+            self.at = self.at.max(*announced.borrow_and_update());
             let processed = self.respond_or_admit(worker).await;
             let now = worker.clock.now();
             // After an outage, a node may be behind or deny access again for a moment.
@@ -106,14 +155,15 @@ impl PendingCommand {
                 Ok(CommandProgress::Settled) => return true,
                 Ok(CommandProgress::Appended) => continue,
                 Ok(CommandProgress::Waits) => (true, ADMISSION_POLL_INTERVAL),
+                Ok(CommandProgress::Unassigned) if !self.keeps_waiting => return true,
+                Ok(CommandProgress::Unassigned) => {
+                    self.unassigned_at = self.seen;
+                    let has_users = worker.log.has_users().await;
+                    (true, if has_users { ADMISSION_POLL_INTERVAL } else { ANNOUNCED_POLL_INTERVAL })
+                }
                 Err(StoreFailure::Unavailable(why)) => {
                     tracing::info!(%update, why, "cannot process the command yet; retrying");
                     (false, STORE_RETRY_DELAY)
-                }
-                // Its author may deny this worker on purpose, which must not hold back the checkpoint.
-                Err(StoreFailure::Transient(why)) if can_never_run(worker, update, self.position).await => {
-                    tracing::warn!(%update, why, "skipping a request that no operator reserved");
-                    return true;
                 }
                 Err(StoreFailure::Transient(why)) if self.grace_period.is_running(now) => {
                     tracing::debug!(%update, why, "cannot process the command yet; retrying");
@@ -132,7 +182,7 @@ impl PendingCommand {
             if blocks_others && is_long_wait {
                 return false;
             }
-            tokio::time::sleep(delay).await;
+            let _changed = tokio::time::timeout(delay, announced.changed()).await;
         }
     }
 
@@ -147,10 +197,14 @@ impl PendingCommand {
             return Err(if may_appear { StoreFailure::Transient(why) } else { StoreFailure::Permanent(why) });
         }
 
-        if state.end.is_some() {
+        if self.seen == self.unassigned_at {
+            return Ok(CommandProgress::Unassigned);
+        }
+
+        if state.end.is_some() && self.admitting.is_some() {
             return respond_after_end(worker, update, state).await;
         }
-        if state.holder.is_some() {
+        if state.end.is_some() || state.holder.is_some() {
             return Ok(CommandProgress::Settled);
         }
         if state.request.is_some()
@@ -165,6 +219,7 @@ impl PendingCommand {
 
         let Some(request) = &state.request else {
             return match &state.bad_request {
+                Some(_) if self.admitting.is_none() => Ok(CommandProgress::Unassigned),
                 Some(reason) => reject(worker, update, state, vec![reason.clone()]).await,
                 None => Ok(CommandProgress::Settled),
             };
@@ -183,14 +238,13 @@ impl PendingCommand {
         let state = folded.state();
         let cluster = &request.cluster;
 
-        let Some(handle) = worker.clusters.get(cluster) else {
-            // A worker that is configured for the cluster may be starting. Do not move the checkpoint past the request
-            // until a grace period has ended, so that such a worker still finds it.
-            if self.grace_period.is_running(worker.clock.now()) {
-                return Err(StoreFailure::Transient(format!("cluster {cluster} is not configured on this worker")));
-            }
-            tracing::warn!(%update, %cluster, "ignoring the request: its cluster is not configured on this worker; another worker may handle it");
+        if self.is_too_early(worker, cluster).await? {
             return Ok(CommandProgress::Settled);
+        }
+        let Some(Admitting { commands, signal }) = &self.admitting else { return Ok(CommandProgress::Unassigned) };
+        let Some(handle) = worker.clusters.get(cluster) else {
+            tracing::warn!(%update, %cluster, "ignoring the request: its cluster is not configured on this worker; another worker may handle it");
+            return Ok(CommandProgress::Unassigned);
         };
         if let Some(rejected) = folded.rejection_for_mistakes() {
             return append(worker, update, state, rejected.into()).await;
@@ -203,44 +257,37 @@ impl PendingCommand {
             return reject(worker, update, state, vec![reason]).await;
         }
 
-        let spec = resolve_spec(folded.spec(), cluster, &*self.commands);
-        let reason = match admit(worker, &spec, update, state, request).await {
+        let spec = resolve_spec(folded.spec(), cluster, &**commands);
+        let is_listed = matches!(self.origin, Origin::Index { .. });
+        let reason = match admit(worker, handle, &spec, update, state, request, is_listed).await {
+            Ok(Admission::Admitted) => {
+                signal.notify_one();
+                return Ok(CommandProgress::Unassigned);
+            }
+            Ok(Admission::InProgress(progress)) => return Ok(progress),
+            // Its requester may be about to list it, or the read was a former leader's.
+            Ok(Admission::Unlisted) if self.grace_period.is_running(worker.clock.now()) => {
+                return Err(StoreFailure::Transient("the request is not listed".into()));
+            }
+            Ok(Admission::Unlisted) => return reject(worker, update, state, vec![not_listed()]).await,
             Err(StoreFailure::Transient(why)) if !self.grace_period.is_running(worker.clock.now()) => {
                 admission_denied(cluster, why)
             }
             Err(StoreFailure::Permanent(why)) => admission_refused(cluster, why),
-            processed => return processed,
+            Err(failure) => return Err(failure),
         };
         tracing::error!(%update, %cluster, why = reason.found, "cannot admit the update: the event store refused a required read or write");
         reject(worker, update, state, vec![reason]).await
     }
-}
 
-/// Whether a request is known to lack the reservation that each of the worker's clusters requires. `position` is that
-/// of an event in its stream.
-pub(super) async fn can_never_run(worker: &Worker, update: UpdateId, position: Option<Position>) -> bool {
-    is_known_to_lack_reservation(worker, update, position).await.unwrap_or_else(|error| {
-        tracing::debug!(%update, %error, "cannot check whether the request is reserved");
-        false
-    })
-}
-
-async fn is_known_to_lack_reservation(
-    worker: &Worker,
-    update: UpdateId,
-    position: Option<Position>,
-) -> Result<bool, ReadError> {
-    let log = &*worker.log;
-    if !lacks_reservation(log, update, worker.clusters.keys()).await? {
-        return Ok(false);
+    /// Whether an earlier release has passed the request without admitting it.
+    async fn is_too_early(&self, worker: &Worker, cluster: &ClusterName) -> Result<bool, StoreFailure> {
+        let Origin::Index { ignored_until } = self.origin else { return Ok(false) };
+        if !precedes(&*worker.log, self.update, ignored_until).await? {
+            return Ok(false);
+        }
+        Ok(recent_admissions(&*worker.log, cluster).await?.active != Some(self.update))
     }
-
-    // A former leader responds until it notices the election, and may have neither the request nor its reservation. So
-    // the result counts only if it is repeated after a read that includes the request.
-    if position.is_some() && log.end_of_log().await? < position {
-        return Ok(false);
-    }
-    lacks_reservation(log, update, worker.clusters.keys()).await
 }
 
 /// The reason to reject a request for another cluster with the same name. `None` also if no seed responds.
@@ -295,26 +342,38 @@ fn admission_refused(cluster: &ClusterName, found: String) -> Reason {
     )
 }
 
+/// The result of one step towards an admission.
+enum Admission {
+    Admitted,
+    Unlisted,
+    InProgress(CommandProgress),
+}
+
 /// Takes the next step towards admitting or rejecting a request for a configured cluster.
 async fn admit(
     worker: &Worker,
+    handle: &ClusterHandle,
     spec: &ResolvedSpec,
     update: UpdateId,
     state: &State,
     request: &UpdateRequested,
-) -> Result<CommandProgress, StoreFailure> {
+    is_listed: bool,
+) -> Result<Admission, StoreFailure> {
     let cluster = &request.cluster;
     let stream = cluster.admission_stream();
     let admissions = recent_admissions(&*worker.log, cluster).await?;
     if admissions.active == Some(update) {
-        return Ok(CommandProgress::Settled);
+        return Ok(Admission::Admitted);
     }
-    if lacks_reservation(&*worker.log, update, std::iter::once(cluster)).await? {
-        tracing::warn!(%update, %cluster, "rejecting a request that no operator reserved");
-        return reject(worker, update, state, vec![not_reserved()]).await;
+    if let Some(reason) = refusal(worker, cluster, handle).await? {
+        tracing::warn!(%update, %cluster, "rejecting a request, because {}", reason.found);
+        return reject(worker, update, state, vec![reason]).await.map(Admission::InProgress);
+    }
+    if !is_listed && !is_trusted(&*worker.log, update).await? {
+        return Ok(Admission::Unlisted);
     }
 
-    let allowed = worker.clusters.get(cluster).map(|handle| &*handle.policy.allowed_types).unwrap_or_default();
+    let allowed = &handle.policy.allowed_types;
     let invalid = spec.validate(request, allowed);
     match decide_admission(&*worker.log, &*worker.clock, update, request, &invalid, &admissions).await? {
         AdmissionDecision::Admit => {
@@ -332,24 +391,12 @@ async fn admit(
             let event = encode_supersession(active, update, command, cause, &worker.writer, worker.clock.wall())?;
             worker.log.append(&active.stream(), Expected::after(last), vec![event]).await?;
         }
-        AdmissionDecision::Wait(_) => return Ok(CommandProgress::Waits),
-        AdmissionDecision::Reject(reasons) => return reject(worker, update, state, reasons).await,
+        AdmissionDecision::Wait(_) => return Ok(Admission::InProgress(CommandProgress::Waits)),
+        AdmissionDecision::Reject(reasons) => {
+            return reject(worker, update, state, reasons).await.map(Admission::InProgress);
+        }
     }
-    Ok(CommandProgress::Appended)
-}
-
-/// Ends a request that was cancelled before it had a lease holder.
-pub(super) async fn end_withdrawn(worker: &Worker, update: UpdateId) -> Result<(), StoreFailure> {
-    let folded = fold_aggregate(&*worker.log, update, worker.clock.now()).await?;
-    let state = folded.state();
-    if state.holder.is_some() || state.end.is_some() {
-        return Ok(());
-    }
-
-    if let Some(cancel) = &state.cancelled {
-        append(worker, update, state, cancelled_before_plan(cancel)).await?;
-    }
-    Ok(())
+    Ok(Admission::InProgress(CommandProgress::Appended))
 }
 
 async fn reject(

@@ -1,210 +1,291 @@
-//! Finds work for the worker. New commands come from a subscription to `$all` that starts at the checkpoint.
-//! Unfinished updates come from the admission streams of the configured clusters. Each command is processed before the
-//! checkpoint passes it. A worker that is scoped to one update polls that update's stream instead of subscribing.
+//! Finds work for the worker. New requests come from the index, and unfinished updates from the admission streams of
+//! the configured clusters. A worker that is scoped to one update polls that update's stream instead of the index.
+//!
+//! Each round reads the checkpoint and the entries that follow it, processes the new ones, and stores those that still
+//! wait. A subscription only starts a round early. With users, it is to the index. Without users, it is to `$all`,
+//! where any client can choose its own ID, and discovery lists such a request.
 
 mod admissions;
 mod checkpoint;
 mod commands;
+mod offer;
+mod processor;
 mod single_update;
+mod start;
 mod store_failure;
-mod unattended;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use self::checkpoint::Checkpoint;
-use self::commands::PendingCommand;
+use self::checkpoint::CheckpointWriter;
+use self::commands::Origin;
+use self::processor::CommandProcessor;
 use super::{Commands, HeartbeatStatus, WakeUp, Worker, WorkerError};
+use crate::backoff::STORE_RETRY_DELAY;
+use crate::codec::CheckpointMoved;
 use crate::domain::ids::{ADMISSION_PREFIX, Revision, UPDATE_PREFIX, UpdateId};
 use crate::event::{Event, Kind};
-use crate::ports::{Feed, Position, StartFrom, StoredEvent};
+use crate::last_error::LastError;
+use crate::ports::{AppendError, Feed, Position, ReadError, StartFrom, StoredEvent};
+use crate::store::checkpoint::Checkpoint;
+use crate::store::index;
+use crate::store::requests::cluster_of;
 
 pub(super) use self::admissions::{admission_poll_interval, poll_admissions, release};
-pub(super) use self::checkpoint::start_position;
-pub use self::checkpoint::{StartPoint, checkpoint};
 pub(super) use self::single_update::poll_commands;
+pub use self::start::StartPoint;
+pub(super) use self::start::{first_checkpoint, protect_clusters};
 pub(super) use self::store_failure::{GracePeriod, StoreFailure};
-pub use self::unattended::advance_checkpoint;
 
-/// The interval between polls of the admission streams. Each poll costs one small read per cluster.
+/// The interval between polls of the admission streams, and of each waiting request. Each is one small read.
 const ADMISSION_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The maximum number of streams whose last processed revision is cached (under 1 MB). A miss costs one extra read.
-const MAX_CACHED_STREAMS: usize = 10_000;
+/// The interval between rounds while nothing happens. It limits the delay after a subscription has missed a request.
+const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The maximum number of updates with a pending command. At this limit the subscription pauses, so that a flood of
-/// commands cannot exhaust memory.
-const MAX_PENDING_UPDATES: usize = 2_000;
+/// The delay before a denied call is repeated, because each denial is a warning in the server's log.
+const DENIED_RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
 
-/// Subscribes to `$all` and processes commands. Signals `requested` for each new stream. Returns only with an error.
-pub(super) async fn subscribe(
-    worker: Worker,
-    commands: Arc<dyn Commands>,
-    from: StartFrom,
-    admission_signal: Arc<Notify>,
-    requested: Arc<Notify>,
-    wake: mpsc::Sender<WakeUp>,
-    beats: watch::Receiver<HeartbeatStatus>,
-) -> Result<(), WorkerError> {
-    let mut feed = worker.log.subscribe(from, &[UPDATE_PREFIX, ADMISSION_PREFIX]).await;
-    let mut handled: Option<Position> = match from {
-        StartFrom::Beginning => None,
-        StartFrom::After(position) => Some(position),
-    };
-    let mut checkpoint = Checkpoint::new(handled, worker.clock.now(), beats);
-    let mut processor = CommandProcessor {
-        worker,
-        commands,
-        admission_signal,
-        wake,
-        processed: BTreeMap::new(),
-        truncated: BTreeSet::new(),
-        open: BTreeMap::new(),
-        waiters: JoinSet::new(),
-    };
+/// The maximum number of processed entries that are remembered. A miss costs one extra read.
+const MAX_REMEMBERED: usize = 10_000;
 
-    loop {
-        let item = tokio::select! {
-            item = feed.recv(), if processor.waiters.len() < MAX_PENDING_UPDATES => item,
-            Some(ended) = processor.waiters.join_next() => {
-                match ended {
-                    Ok(pending) => processor.settled(pending),
-                    Err(panic) => tracing::error!(error = %panic, "the task for a pending command panicked; it will not be retried"),
-                }
-                continue;
-            }
-        };
-        let Some(item) = item else { break };
+/// What only a standing worker has. Without it, discovery admits nothing, and only ends withdrawn requests.
+#[derive(Clone)]
+pub(super) struct Standing {
+    pub commands: Arc<dyn Commands>,
+    /// Triggers a poll of the admission streams.
+    pub admission_signal: Arc<Notify>,
+    pub wake: mpsc::Sender<WakeUp>,
+    pub beats: watch::Receiver<HeartbeatStatus>,
+}
 
-        let is_ours = matches!(item, Feed::Event(_));
-        match item {
-            Feed::Event(event) => {
-                if event.revision == Revision(0) {
-                    requested.notify_one();
-                }
-                processor.handle_event(&event, handled).await;
-                handled = event.position.or(handled);
-            }
-            Feed::Looked(position) => handled = handled.max(Some(position)),
-            Feed::CaughtUp => {}
-            Feed::Reconnecting(why) => {
-                tracing::debug!(why, "reconnecting the subscription");
-                checkpoint.note_reconnect();
-            }
-        }
-        checkpoint.follow(&processor.worker, processor.settled_before(handled), is_ours).await;
-    }
+/// Processes the requests after the checkpoint `from`. Returns only with an error.
+pub(super) async fn run(worker: Worker, standing: Standing, from: CheckpointMoved) -> Result<(), WorkerError> {
+    Discovery::new(worker, Some(standing)).follow(from).await;
     Err(WorkerError::Died("the subscription ended".into()))
 }
 
-/// Handles the events that the subscription delivers.
-struct CommandProcessor {
+/// Maintains the checkpoint and the offer without admitting a request, for an event store that has no standing worker.
+/// Otherwise every search for waiting requests would read all updates since its initialisation.
+pub async fn advance_checkpoint(worker: &Worker) -> Infallible {
+    loop {
+        match Checkpoint::read(&*worker.log).await {
+            Ok(Checkpoint { record: Some(from), .. }) => Discovery::new(worker.clone(), None).follow(from).await,
+            Err(ReadError::Unavailable { .. }) => {}
+            Ok(_) | Err(ReadError::Denied { .. } | ReadError::Refused { .. }) => sleep(DENIED_RETRY_DELAY).await,
+        }
+        sleep(STORE_RETRY_DELAY).await;
+    }
+}
+
+struct Discovery {
     worker: Worker,
-    commands: Arc<dyn Commands>,
-    /// Triggers a poll of the admission streams.
-    admission_signal: Arc<Notify>,
-    wake: mpsc::Sender<WakeUp>,
-    /// The last processed revision of each stream. One pass handles all the commands that a stream contains.
-    processed: BTreeMap<UpdateId, Revision>,
-    /// The streams that lack revision 0, and have been logged.
-    truncated: BTreeSet<UpdateId>,
-    /// The updates that have a pending command.
-    open: BTreeMap<UpdateId, OpenUpdate>,
-    /// One task per entry of `open`. The checkpoint never moves past a command that one of these tasks is processing.
-    waiters: JoinSet<PendingCommand>,
+    standing: Option<Standing>,
+    processor: CommandProcessor,
+    writer: CheckpointWriter,
+    /// The requests that have been processed, each with its latest entry, or `None` if it was in the checkpoint.
+    processed: BTreeMap<UpdateId, Option<Revision>>,
+    /// The position up to which `$all` has been handled, if the subscription is to it.
+    handled: Option<Position>,
+    /// The end of the index according to the subscription. A former leader's may be earlier.
+    announced_end: Revision,
+    next_round: Instant,
+    last_error: LastError,
 }
 
-/// An update that has a pending command.
-struct OpenUpdate {
-    /// The revision of its latest command.
-    latest_command: Revision,
-    /// The last log position that was handled before its first pending command.
-    handled_before: Option<Position>,
-}
-
-impl CommandProcessor {
-    /// Handles one event. `handled` is the position up to which the log has been handled so far.
-    async fn handle_event(&mut self, event: &StoredEvent, handled: Option<Position>) {
-        let kind = Event::kind_of(&event.event_type);
-        if let Some(update) = UpdateId::from_stream(&event.stream) {
-            // Wake the update's driver, if it has one, so that it reads the new event.
-            let _ = self.wake.send(WakeUp { update, cluster: None }).await;
-            if kind != Some(Kind::Fact) {
-                self.process_command(update, event, handled).await;
-            }
-        } else if event.stream.0.starts_with(UPDATE_PREFIX) {
-            if kind == Some(Kind::Command) {
-                tracing::error!(
-                    stream = ?event.stream.0,
-                    revision = %event.revision,
-                    command = event.event_type,
-                    "skipping the command: append it to a stream whose name ends with a lowercase, hyphenated UUID"
-                );
-            }
-        } else {
-            // An admission or a release may allow an update to start.
-            self.admission_signal.notify_one();
+impl Discovery {
+    fn new(worker: Worker, standing: Option<Standing>) -> Self {
+        Self {
+            processor: CommandProcessor::new(worker.clone(), standing.clone()),
+            writer: CheckpointWriter::new(worker.clone(), standing.as_ref().map(|standing| standing.beats.clone())),
+            worker,
+            standing,
+            processed: BTreeMap::new(),
+            handled: None,
+            announced_end: Revision(0),
+            next_round: Instant::now(),
+            last_error: LastError::default(),
         }
     }
 
-    /// Processes a command, unless that has been done, or must wait for an earlier one in its stream.
-    async fn process_command(&mut self, update: UpdateId, command: &StoredEvent, handled: Option<Position>) {
-        let revision = command.revision;
-        if self.processed.get(&update).is_some_and(|processed| *processed >= revision) {
-            return;
-        }
-        if let Some(open) = self.open.get_mut(&update) {
-            open.latest_command = revision;
-            return;
-        }
-
-        let mut pending = PendingCommand::new(update, revision, command.position, self.commands.clone());
-        if pending.settle_in_order(&self.worker).await {
-            self.settled(pending);
-        } else {
-            self.wait(pending, handled);
-        }
-    }
-
-    /// Keeps retrying a command in the background, so that later commands are not blocked.
-    fn wait(&mut self, mut pending: PendingCommand, handled: Option<Position>) {
-        self.open.insert(pending.update, OpenUpdate { latest_command: pending.at, handled_before: handled });
+    /// Returns if the subscription ends. Without heartbeats, which reveal that the event store was replaced, it also
+    /// returns when the subscription to `$all` reconnects.
+    async fn follow(mut self, from: CheckpointMoved) {
         let worker = self.worker.clone();
-        self.waiters.spawn(async move {
-            pending.settle(&worker).await;
-            pending
-        });
+        if worker.log.has_users().await {
+            let feed = worker.log.subscribe_to_stream(&index::stream(), Revision(from.next_entry)).await;
+            tokio::select! {
+                biased;
+                () = self.follow_feed(feed) => {}
+                never = offer::keep_on_offer(&worker) => match never {},
+            }
+        } else {
+            self.handled = Some(from.position());
+            let start = StartFrom::after(from.position());
+            let feed = worker.log.subscribe(start, &[UPDATE_PREFIX, ADMISSION_PREFIX]).await;
+            self.follow_feed(feed).await;
+        }
     }
 
-    /// Notes that a command, and every earlier one in its stream, has been processed.
-    fn settled(&mut self, pending: PendingCommand) {
-        if self.processed.len() >= MAX_CACHED_STREAMS {
+    async fn follow_feed(&mut self, mut feed: mpsc::Receiver<Feed>) {
+        loop {
+            let item = tokio::select! {
+                biased;
+                () = sleep_until(self.next_round) => {
+                    self.round().await;
+                    continue;
+                }
+                () = self.processor.collect_one() => {
+                    self.round_at(self.writer.next_write());
+                    continue;
+                }
+                item = feed.recv() => item,
+            };
+
+            match item {
+                None => return,
+                Some(Feed::Event(event)) if self.handled.is_some() => self.handle_log_event(&event).await,
+                Some(Feed::Event(entry)) => {
+                    self.announced_end = entry.revision.next();
+                    self.round_at(Instant::now());
+                }
+                Some(Feed::Looked(position)) => {
+                    self.handled = self.handled.max(Some(position));
+                    if self.writer.is_far_behind(position) {
+                        self.round_at(self.writer.next_write());
+                    }
+                }
+                Some(Feed::CaughtUp) => {}
+                Some(Feed::Reconnecting(why)) => {
+                    tracing::debug!(why, "reconnecting the subscription");
+                    if self.handled.is_some() && self.standing.is_none() {
+                        return;
+                    }
+                    self.writer.note_reconnect();
+                }
+            }
+        }
+    }
+
+    fn round_at(&mut self, time: Instant) {
+        self.next_round = self.next_round.min(time);
+    }
+
+    async fn round(&mut self) {
+        let result = self.process_index().await;
+        let now = Instant::now();
+        self.next_round = match result {
+            Ok(repeat_at) => {
+                self.last_error.clear();
+                repeat_at.unwrap_or(now + IDLE_ROUND_INTERVAL)
+            }
+            Err(ReadError::Unavailable { .. }) => now + STORE_RETRY_DELAY,
+            Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
+                // A starting node denies users for a few seconds.
+                if self.last_error.is_new(&error) {
+                    tracing::warn!(%error, "cannot look for new requests; run `esdb-rollout doctor`");
+                    now + ADMISSION_POLL_INTERVAL
+                } else {
+                    now + IDLE_ROUND_INTERVAL
+                }
+            }
+        };
+    }
+
+    /// Processes the new entries, and advances the checkpoint. Returns when to repeat that, if something is left.
+    async fn process_index(&mut self) -> Result<Option<Instant>, ReadError> {
+        let log = self.worker.log.clone();
+        let stored = Checkpoint::read(&*log).await?;
+        let mut record = stored.record.clone().unwrap_or_default();
+        let listed = index::read_from(&*log, Revision(record.next_entry)).await?;
+
+        let mut requests = Vec::from_iter(record.waiting.iter().map(|update| (*update, None)));
+        requests.extend(listed.entries.iter().map(|entry| (entry.update, Some(entry.revision))));
+        if self.processed.len() > MAX_REMEMBERED + requests.len() {
             self.processed.clear();
-            self.truncated.clear();
         }
-        pending.report_truncation(&mut self.truncated);
-        if let Some(seen) = pending.seen {
-            self.processed.insert(pending.update, seen);
+        let ignored_until = if self.handled.is_none() { record.position() } else { Position::START };
+        for (update, entry) in &requests {
+            // An entry that arrives for a pending request is processed afterwards.
+            let is_new = self.processed.get(update).is_none_or(|processed| processed < entry);
+            if is_new && !self.processor.is_pending(*update) {
+                self.processed.insert(*update, *entry);
+                self.processor.process(*update, Revision(0), Origin::Index { ignored_until }).await;
+            }
         }
 
-        let open = self.open.remove(&pending.update);
-        if let Some(OpenUpdate { latest_command, handled_before }) = open
-            && latest_command > pending.at
-            && pending.seen < Some(latest_command)
-        {
-            // A newer command arrived in the meantime.
-            let next = PendingCommand::new(pending.update, latest_command, pending.position, self.commands.clone());
-            self.wait(next, handled_before);
+        let mut seen = BTreeSet::new();
+        let waiting = requests.into_iter().map(|(update, _)| update);
+        record.waiting = waiting.filter(|update| self.processor.is_pending(*update) && seen.insert(*update)).collect();
+        record.next_entry = listed.next.0;
+        let position = self.handled.map(|handled| self.processor.settled_before(handled));
+        let retry_at = self.writer.write(&stored, record, position).await;
+
+        if listed.next < self.announced_end {
+            return Ok(Some(Instant::now() + STORE_RETRY_DELAY));
         }
-        self.admission_signal.notify_one();
+        Ok(retry_at)
     }
 
-    /// The position up to which no command is pending, given that the log has been handled up to `handled`.
-    fn settled_before(&self, handled: Option<Position>) -> Option<Position> {
-        self.open.values().map(|open| open.handled_before).min().unwrap_or(handled)
+    /// Handles an event of an update or an admission stream, in an event store without users.
+    async fn handle_log_event(&mut self, event: &StoredEvent) {
+        let update = UpdateId::from_stream(&event.stream);
+        if let Some(update) = update
+            && event.revision == Revision(0)
+            && !self.processed.contains_key(&update)
+        {
+            self.list(update, event).await;
+            self.round().await;
+        }
+
+        let kind = Event::kind_of(&event.event_type);
+        match (update, &self.standing) {
+            (Some(update), Some(standing)) => {
+                // Wake the update's driver, if it has one, so that it reads the new event.
+                let _ = standing.wake.send(WakeUp { update, cluster: None }).await;
+                self.processor.wake(update, event.revision);
+                if kind != Some(Kind::Fact) {
+                    let handled_before = self.handled.unwrap_or(Position::START);
+                    self.processor.process(update, event.revision, Origin::Log { handled_before }).await;
+                }
+            }
+            (Some(update), None) => self.processor.wake(update, event.revision),
+            (None, Some(standing)) if event.stream.0.starts_with(ADMISSION_PREFIX) => {
+                // An admission or a release may allow an update to start.
+                standing.admission_signal.notify_one();
+            }
+            (None, Some(_)) if kind == Some(Kind::Command) => tracing::error!(
+                stream = ?event.stream.0,
+                revision = %event.revision,
+                command = event.event_type,
+                "skipping the command: append it to a stream whose name ends with a lowercase, hyphenated UUID"
+            ),
+            (None, _) => {}
+        }
+
+        self.handled = event.position.or(self.handled);
+        self.writer.note_own_event();
+        self.round_at(self.writer.next_write());
+    }
+
+    /// Lists a request that was found in `$all`. Its requester may do so at the same time.
+    async fn list(&self, update: UpdateId, request: &StoredEvent) {
+        let cluster = cluster_of(request);
+        loop {
+            match index::list(&*self.worker.log, update, cluster.as_ref()).await {
+                Ok(()) => return,
+                Err(error @ AppendError::Refused { .. }) => {
+                    tracing::warn!(%update, %error, "cannot list the request");
+                    return;
+                }
+                Err(error) => tracing::debug!(%update, %error, "cannot list the request yet; retrying"),
+            }
+            sleep(STORE_RETRY_DELAY).await;
+        }
     }
 }

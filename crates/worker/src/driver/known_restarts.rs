@@ -11,7 +11,7 @@ use crate::domain::ids::{ClusterName, ProcessId, UpdateId};
 use crate::event::AdmissionEvent;
 use crate::lifecycle::limits::RESTART_REST;
 use crate::ports::{EventLog, ReadError, StoredEvent};
-use crate::store::{UNTIMED, read_history, read_recent_admissions};
+use crate::store::reads::{UNTIMED, read_history, read_recent_admissions};
 
 /// This many of the latest updates are always read, in case the event store's clock has jumped.
 const ALWAYS_READ: usize = 4;

@@ -16,12 +16,13 @@ use crate::domain::owner::Owner;
 use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::event::{AssignedBecause, NodeOutcome, WorkerAssigned};
-use crate::heartbeat::{beat_of, heartbeat_of};
+use crate::heartbeat::beat_of;
 use crate::lease::{Silence, expires_early};
 use crate::lifecycle::state::{Holder, State};
 use crate::ports::{ReadError, StoredEvent};
 use crate::queue::WhyQueued;
 use crate::scope::Scope;
+use crate::store::heartbeats::heartbeat_of;
 use crate::{HeartbeatStatus, Stop};
 
 /// How often a worker with no free slot checks for one.

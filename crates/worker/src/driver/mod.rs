@@ -38,11 +38,14 @@ use crate::sleep_watch::{ClockJump, SleepWatch};
 use crate::survey::{SurveyRequest, environment};
 use crate::update::{Decision, Inputs, Signals, Update};
 
-/// The interval at which the update's stream is polled. The subscription reports new events sooner, but can fail.
+/// The interval at which the update's stream is polled. Without users, `$all` reports new events sooner.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The polling interval for an update that is scheduled for later. A command wakes its driver at once.
+/// The polling interval for an update that is scheduled for later, if `$all` wakes its driver at a command.
 const SCHEDULED_READ_INTERVAL: Duration = Duration::from_secs(60);
+
+/// That interval in an event store with users.
+const SCHEDULED_READ_INTERVAL_WITH_USERS: Duration = Duration::from_secs(5);
 
 /// The maximum number of queries for one decision. After that, the stream is read again first.
 const MAX_QUERIES: usize = 4;
@@ -55,6 +58,7 @@ pub(super) struct Driver {
     stop: watch::Receiver<Stop>,
     shared: Shared,
     wake: mpsc::Receiver<()>,
+    scheduled_read_interval: Duration,
     /// The fold of the update's stream.
     aggregate: Update,
     signals: Signals,
@@ -100,6 +104,7 @@ impl Driver {
         let started = worker.clock.now();
         Self {
             sleep_watch: SleepWatch::start(&*worker.clock),
+            scheduled_read_interval: SCHEDULED_READ_INTERVAL,
             worker,
             update,
             cluster,
@@ -133,6 +138,10 @@ impl Driver {
     #[tracing::instrument(name = "update", skip_all, fields(update = %self.update, cluster = %self.cluster))]
     pub async fn run(mut self) -> Result<(), WorkerError> {
         let _sampler = self.sleep_watch.spawn_sampler(self.worker.clock.clone());
+        if self.worker.log.has_users().await {
+            self.scheduled_read_interval = SCHEDULED_READ_INTERVAL_WITH_USERS;
+        }
+
         loop {
             self.drain_observations();
             match self.run_iteration().await {
@@ -394,7 +403,7 @@ impl Driver {
         self.wait_log.log_waiting(self.aggregate.state(), waiting, now);
 
         match self.time_until_start() {
-            Some(time_left) => NextIteration::Sleep(time_left.min(SCHEDULED_READ_INTERVAL)),
+            Some(time_left) => NextIteration::Sleep(time_left.min(self.scheduled_read_interval)),
             None => NextIteration::Sleep(READ_INTERVAL),
         }
     }

@@ -9,7 +9,7 @@ use crate::domain::time::Moment;
 use crate::last_error::LastError;
 use crate::lifecycle::state::Recorded;
 use crate::ports::ReadError;
-use crate::store::{Page, read_page};
+use crate::store::reads::{Page, read_page};
 
 /// The driver's progress in reading the stream.
 #[derive(Debug, Default)]

@@ -4,7 +4,7 @@ use super::Driver;
 use crate::domain::ids::{InstanceType, UpdateId};
 use crate::event::AdoptedGroup;
 use crate::ports::ReadError;
-use crate::store::{fold_aggregate, read_page, recent_admissions};
+use crate::store::reads::{fold_aggregate, read_page, recent_admissions};
 use crate::update::History;
 
 /// The superseding request, once it has been read.

@@ -1,8 +1,8 @@
 //! Monitors the heartbeats of a cluster's standing workers, and of an update's lease holder.
 //!
-//! A subscription can deliver a heartbeat long after it was written, so it only discovers workers. That one is alive is
-//! shown by two reads of its stream: the new heartbeat was written after the first of them. A heartbeat that follows a
-//! gap as long as the lease shows nothing, because a frozen event store can write it long after its worker has died.
+//! The checkpoint names the standing workers. That one is alive is shown by two reads of its stream: the new heartbeat
+//! was written after the first of them. A heartbeat that follows a gap as long as the lease shows nothing, because a
+//! frozen event store can write it long after its worker has died.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,19 +10,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::codec::{HandedOver, WorkerHeartbeat};
-use crate::domain::ids::{ClusterName, Revision, UpdateId, WORKER_PREFIX, WorkerName};
+use crate::domain::ids::{ClusterName, Revision, UpdateId, WorkerName};
 use crate::domain::time::Moment;
 use crate::foreground::{HolderHeartbeat, LISTEN_FOR, Signals};
-use crate::heartbeat::heartbeat_of;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::lifecycle::state::Holder;
-use crate::locks::lacks_lock;
-use crate::ports::{Clock, EventLog, Feed, StartFrom, StoredEvent};
+use crate::ports::{Clock, EventLog};
+use crate::store::heartbeats::{StandingWorker, heartbeat_of, standing_workers};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How many of the event store's latest events are searched for the heartbeat of a worker that is not expected.
-const RECENT_EVENTS: usize = 10_000;
 
 /// What is known about one worker.
 #[derive(Default)]
@@ -40,7 +36,7 @@ struct Monitored {
 struct Workers {
     by_name: BTreeMap<WorkerName, Monitored>,
     holder: Option<WorkerName>,
-    /// Whether no standing worker is expected, and the recent events have no heartbeat of one.
+    /// Whether no standing worker is expected, and none has served the cluster recently.
     none_is_known: bool,
     /// When the machine last woke up.
     woke_at: Option<Moment>,
@@ -90,59 +86,37 @@ impl Heartbeats {
     pub async fn monitor(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
         tokio::select! {
             biased;
-            never = self.discover(log), if self.cluster.is_some() => never,
+            never = self.discover(log, clock), if self.cluster.is_some() => never,
             never = self.poll(log, clock) => never,
         }
     }
 
-    async fn discover(&self, log: &dyn EventLog) -> Infallible {
+    async fn discover(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
         loop {
-            match log.end_of_log().await {
-                Ok(end) => {
-                    let from = end.map_or(StartFrom::Beginning, StartFrom::After);
-                    let mut feed = log.subscribe(from, &[WORKER_PREFIX]).await;
-                    if !self.expects_a_worker && self.finds_none_recently(log).await {
-                        self.workers().none_is_known = true;
-                    }
-                    while let Some(item) = feed.recv().await {
-                        if let Feed::Event(event) = item {
-                            self.note_discovered(log, &event).await;
-                        }
-                    }
-                }
-                Err(error) => tracing::debug!(%error, "cannot listen for standing workers"),
+            let asked = clock.now();
+            match standing_workers(log, clock.wall()).await {
+                Ok(found) => self.note_discovered(found, asked),
+                Err(error) => tracing::debug!(%error, "cannot read the standing workers"),
             }
             tokio::time::sleep(HEARTBEAT_EVERY).await;
         }
     }
 
-    /// Monitors the worker that wrote a heartbeat, if it is a standing worker of the cluster.
-    async fn note_discovered(&self, log: &dyn EventLog, event: &StoredEvent) {
-        let Some(heartbeat) = heartbeat_of(Some(event)) else { return };
-        if !self.is_standing(Some(&heartbeat)) || event.stream != heartbeat.worker.stream() {
-            return;
-        }
-
-        // Any user can write heartbeats to a stream without a lock, and nobody would run the update for that worker.
-        let is_monitored = self.workers().by_name.contains_key(&heartbeat.worker);
-        if !is_monitored && lacks_lock(log, &event.stream).await != Ok(false) {
-            return;
-        }
+    /// Monitors those of the standing workers that serve the cluster.
+    fn note_discovered(&self, mut found: Vec<StandingWorker>, asked: Moment) {
+        found.retain(|worker| self.is_standing(Some(&worker.heartbeat)));
 
         let mut workers = self.workers();
-        let worker = workers.by_name.entry(heartbeat.worker.clone()).or_default();
-        worker.alive_at = worker.alive_at.max(Some(self.since));
-        worker.heartbeat.get_or_insert(heartbeat);
-    }
-
-    /// Whether the recent events are known to have no heartbeat of a standing worker.
-    pub async fn finds_none_recently(&self, log: &dyn EventLog) -> bool {
-        match log.read_back(&[WORKER_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await {
-            Ok((events, _)) => !events.iter().any(|event| self.is_standing(heartbeat_of(Some(event)).as_ref())),
-            Err(error) => {
-                tracing::debug!(%error, "cannot search for earlier heartbeats");
-                false
-            }
+        if found.is_empty() && !self.expects_a_worker {
+            workers.none_is_known = true;
+        }
+        for StandingWorker { heartbeat, revision, .. } in found {
+            workers.by_name.entry(heartbeat.worker.clone()).or_insert(Monitored {
+                read: Some((asked, Some(revision))),
+                changed_at: asked,
+                heartbeat: Some(heartbeat),
+                alive_at: None,
+            });
         }
     }
 

@@ -25,7 +25,7 @@ use crate::lifecycle::limits::EC2_CALL_TIMEOUT;
 use crate::ownership::Ownership;
 use crate::ports::{Clock, EventLog, Expected, FleetError, ReadError, Wanted};
 use crate::sleep_watch::{ClockJump, SleepWatch};
-use crate::store::{fold_aggregate, read_update};
+use crate::store::reads::{fold_aggregate, read_update};
 use crate::update::{History, Update};
 use crate::{ClusterHandle, Commands, Stop, Worker, WorkerError};
 

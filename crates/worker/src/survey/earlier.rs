@@ -5,7 +5,7 @@ use crate::domain::ids::{Address, NodeName, Revision, UpdateId};
 use crate::event::{PlannedMember, Role, UpdateRequested};
 use crate::lifecycle::state::{Recorded, fold};
 use crate::ports::{EventLog, ReadError};
-use crate::store::{UNTIMED, read_update, recent_admissions};
+use crate::store::reads::{UNTIMED, read_update, recent_admissions};
 use crate::supersede::claim;
 
 #[derive(Default)]

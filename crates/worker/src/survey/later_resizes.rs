@@ -4,7 +4,7 @@ use super::SurveyRequest;
 use crate::codec::Admissions;
 use crate::event::Reason;
 use crate::ports::ReadError;
-use crate::store::{UNTIMED, fold_aggregate, read_recent_admissions};
+use crate::store::reads::{UNTIMED, fold_aggregate, read_recent_admissions};
 use crate::update::follow_up::{Recent, RecentUpdate, overwrite};
 
 /// The reason to reject a rollback, if it would overwrite a later resize. An unreadable stream proves nothing.

@@ -257,7 +257,7 @@ impl Process {
 
 /// `apply` has read the update before its session starts, from single nodes if the event store has no leader.
 async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> History {
-    match esdb_rollout_worker::read_history(log, update, clock.now()).await {
+    match esdb_rollout_store::reads::read_history(log, update, clock.now()).await {
         Ok(history) => history,
         Err(_) => {
             let copy = esdb_rollout_worker::read_without_leader(log, clock, update, Duration::ZERO).await;

@@ -202,7 +202,7 @@ pub enum Bug {
     TakesOverTheOriginal,
     /// Continues after a command whose restart has not come.
     IgnoresAMissingRestart,
-    /// Does not notice that its cluster requires a reservation.
+    /// Takes the event store for one without users, and may read `$all`.
     OverlooksTheRestriction,
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::StreamName;
 use esdb_rollout_core::ports::wrapper::LogWrapper;
-use esdb_rollout_core::ports::{AppendError, EventLog, ReadError, StoredEvent};
+use esdb_rollout_core::ports::{AppendError, EventLog};
 use esdb_rollout_sim::world::Random;
 use serde_json::json;
 use tokio::time::Instant;
@@ -85,21 +85,12 @@ pub fn block_the_probe(s: &mut Scenario, duration: Duration) {
 /// The probe's client. Until `connects_at`, it fails a call that precedes every probe's writes.
 pub struct ProbeClient {
     pub connects_at: Instant,
-    pub is_restricted: bool,
     pub inner: Arc<dyn EventLog>,
 }
 
 impl LogWrapper for ProbeClient {
     fn inner(&self) -> &dyn EventLog {
         &*self.inner
-    }
-
-    /// Without a restriction, its read takes no time, so that each seed keeps its run.
-    async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
-        if !self.is_restricted && stream.as_str() == crate::restriction::ACCESS {
-            return Ok(None);
-        }
-        self.inner.read_last(stream).await
     }
 
     async fn set_max_count(&self, stream: &StreamName, count: u64) -> Result<bool, AppendError> {

@@ -117,7 +117,7 @@ pub struct Checker {
     voters: usize,
     /// Whether the cluster is its own event store.
     is_own_store: bool,
-    access: access::AccessTruth,
+    pub access: access::AccessTruth,
     /// Whether EC2 omits terminated instances.
     pub forgets_terminated: bool,
     /// For how long a stop hangs, by node.

@@ -11,12 +11,15 @@ use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, Revision, StreamN
 use esdb_rollout_core::domain::instance::{ACCEPTS_TAG, FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::lifecycle::observed::Policy;
+use esdb_rollout_core::ports::EventLog;
 use esdb_rollout_core::ports::{Expected, NewEvent, SystemClock};
 use esdb_rollout_rig::seeded::runtime::Builder;
+use esdb_rollout_rig::users::{OPERATOR, logged_in};
 use esdb_rollout_sim::model::{Fault, Reachability, WorldConfig};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Random, SimWorld, World};
-use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker, reserve};
+use esdb_rollout_store::index;
+use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -202,7 +205,6 @@ impl Play {
             cluster: cluster.clone(),
             store: store.clone(),
             store_elsewhere: scenario.store_elsewhere,
-            is_restricted: scenario.is_restricted,
             checker: Mutex::new(checker),
             wire: scenario.wire.clone(),
             faulty: AtomicBool::new(true),
@@ -255,8 +257,9 @@ impl Play {
             crate::scavenges::prepare(&self.shared.cluster, &self.scenario.scavenges).await;
             self.began = Instant::now();
         }
-        if self.scenario.is_restricted {
-            restriction::restrict(&*self.store.event_log()).await;
+        self.shared.checker(|c| c.access.has_users = self.scenario.is_restricted);
+        if self.scenario.is_open {
+            restriction::leave_open(&*self.store.event_log()).await;
             self.began = Instant::now();
         }
 
@@ -795,23 +798,25 @@ impl Play {
             new_events.push(NewEvent { id, event_type: kind.to_owned(), data, metadata });
         }
 
-        let log = self.store.event_log();
+        let log = operators_log(&self.scenario, &self.store);
         let under_way = self.under_way.clone();
-        let is_request = new_events[0].event_type == "UpdateRequested";
-        let is_restricted = self.scenario.is_restricted;
-        let mut unreserved = if is_request && is_restricted { UpdateId::from_stream(&stream) } else { None };
+        let listed_update = if self.scenario.is_restricted { UpdateId::from_stream(&stream) } else { None };
+        let seed = self.scenario.seed;
         tokio::spawn(async move {
+            let _under_way = under_way;
+            if let Some(update) = listed_update
+                && new_events[0].event_type == "UpdateRequested"
+            {
+                return restriction::request(log, seed, update, new_events).await;
+            }
+
             for _ in 0..2000 {
-                if let Some(update) = unreserved
-                    && reserve(&*log, update).await.is_ok()
-                {
-                    unreserved = None;
-                }
-                if unreserved.is_none()
-                    && let Ok(last) = log.read_last(&stream).await
-                    // A command must not overtake the request while that is being reserved.
-                    && (last.is_some() || is_request || !is_restricted)
-                {
+                // An operator learns an update's ID once its request is listed.
+                let is_known = match listed_update {
+                    Some(update) => index::contains(&*log, update).await == Ok(true),
+                    None => true,
+                };
+                if is_known && let Ok(last) = log.read_last(&stream).await {
                     let expected = Expected::after(last.map(|e| e.revision));
                     let is_outdated = after.is_some_and(|after| expected != Expected::Exact(after));
                     if is_outdated || log.append(&stream, expected, new_events.clone()).await.is_ok() {
@@ -820,7 +825,6 @@ impl Play {
                 }
                 sleep(Duration::from_millis(50)).await;
             }
-            drop(under_way);
         });
     }
 
@@ -1219,14 +1223,13 @@ impl WorkerSetup {
             shared: self.shared.clone(),
             process,
             may_start: self.scenario.may_not_start != Some(self.slot),
-            log: self.store.event_log(),
+            log: match self.shared.bug {
+                Some(Bug::OverlooksTheRestriction) => self.store.event_log(),
+                Some(_) | None => operators_log(&self.scenario, &self.store),
+            },
             admin: self.cluster.cluster_admin(),
             fleet: self.cluster.fleet(),
-            client: Arc::new(ProbeClient {
-                connects_at,
-                is_restricted: self.scenario.is_restricted,
-                inner: self.cluster.event_log(),
-            }),
+            client: Arc::new(ProbeClient { connects_at, inner: operators_log(&self.scenario, &self.cluster) }),
             hooks: self.scenario.hooks.of_worker(self.slot),
             runs_on: self.node.map(|n| self.shared.cluster.with(|w| w.instance_of(n).clone())),
             described: Arc::default(),
@@ -1257,6 +1260,7 @@ impl WorkerSetup {
             },
             admin: ports.clone(),
             fleet: ports.clone(),
+            allows_open_store: false,
         }
     }
 }
@@ -1341,4 +1345,9 @@ fn verdict(checker: &Checker, update: Uuid) -> String {
 
     let code = end.data.get("code").and_then(|code| code.as_str()).unwrap_or_default();
     format!("{} {code}", end.kind).trim().to_owned()
+}
+
+/// A client of a world's event store, with an operator's login if the scenario has users.
+fn operators_log(scenario: &Scenario, ports: &SimPorts) -> Arc<dyn EventLog> {
+    if scenario.is_restricted { logged_in(ports.event_log(), ports.world(), OPERATOR) } else { ports.event_log() }
 }

@@ -39,7 +39,6 @@ pub struct Shared {
     pub cluster: SimWorld,
     pub store: SimWorld,
     pub store_elsewhere: bool,
-    pub is_restricted: bool,
     pub checker: Mutex<Checker>,
     pub wire: Wire,
     /// Whether network faults are still injected.

@@ -109,6 +109,7 @@ pub async fn run(shared: Arc<Shared>, seed: u64, update: UpdateId, is_listed: bo
             shared: shared.clone(),
         }),
         fleet: Arc::new(account),
+        allows_open_store: false,
     };
     let worker = Worker {
         random_id: esdb_rollout_rig::seeded_ids(Default::default()),

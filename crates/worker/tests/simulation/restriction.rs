@@ -1,27 +1,32 @@
-//! An event store whose write access is restricted with locks, a user that is no operator, and another client.
+//! An event store with users, whose first write restricts it. It has a requester that is killed and gets stale reads, a
+//! user that is no operator, and another client.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use esdb_rollout_core::domain::ids::{StreamName, UpdateId};
-use esdb_rollout_core::ports::{EventLog, Expected, NewEvent};
+use esdb_rollout_core::codec::CheckpointMoved;
+use esdb_rollout_core::domain::ids::{Revision, StreamName, UpdateId};
+use esdb_rollout_core::ports::wrapper::LogWrapper;
+use esdb_rollout_core::ports::{EventLog, Expected, NewEvent, ReadError, StoredEvent};
 use esdb_rollout_sim::world::Random;
+use esdb_rollout_store::protection::{StoreTerms, protect};
+use esdb_rollout_store::requests::submit;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use crate::scenario::{Act, Scenario};
 
 pub const ACCESS: &str = "updateWorkerAccess";
 
-/// The update that the intruder requests, without a reservation.
+/// The update that the intruder requests, and cannot list.
 pub const INTRUDERS_UPDATE: Uuid = Uuid::from_u128(0xabc0_3000);
 
 pub const INTRUDERS_HEARTBEATS: &str = "updateWorker-intruder";
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Restricts some later seeds, or with `ESDB_ROLLOUT_RESTRICTED` all.
+/// Gives some later seeds users, or with `ESDB_ROLLOUT_RESTRICTED` all.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "restriction");
     let is_drawn = (r.percent(25) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_RESTRICTED").is_some();
@@ -30,6 +35,7 @@ pub fn draw(s: &mut Scenario) {
     }
 
     s.is_restricted = true;
+    s.is_open = Random::named(s.seed, "open store").percent(5);
     for act in [Act::IntruderRequests, Act::IntruderBeats, Act::ClientUsesTheOffer, Act::ClientUsesTheOffer] {
         if r.percent(60) {
             s.acts.push((r.millis(0, 60_000), act));
@@ -54,9 +60,61 @@ async fn append(log: &dyn EventLog, stream: &str, event_type: &str, data: Value)
     }
 }
 
-/// Records what an admin's `init` does.
-pub async fn restrict(log: &dyn EventLog) {
-    append(log, ACCESS, "AccessRestricted", json!({ "method": "streamAcls", "clusters": ["prod"] })).await;
+/// Initialises the event store without a restriction, as an earlier release did.
+pub async fn leave_open(log: &dyn EventLog) {
+    append(log, "updateWorkerCheckpoint", "CheckpointMoved", json!(CheckpointMoved::default())).await;
+}
+
+/// Makes a request as our clients do, and repeats it until it is listed. Half of the first attempts are killed. The
+/// requester has the key for an open event store, which the workers lack.
+pub async fn request(log: Arc<dyn EventLog>, seed: u64, update: UpdateId, events: Vec<NewEvent>) {
+    let mut r = Random::named(seed, &format!("requester {update}"));
+    let log = StaleReads { log, random: Mutex::new(Random::named(seed, &format!("reads {update}"))) };
+    let cluster = events[0].data["cluster"].as_str().unwrap_or("prod").into();
+    let terms = StoreTerms { cluster_has_users: true, allows_open_store: true };
+
+    for attempt in 0..2000_u32 {
+        let offer = UpdateId(Uuid::new_v5(&update.0, &attempt.to_be_bytes()));
+        let requesting = async {
+            // A stale read must not be taken for an open event store.
+            protect(&*log.log, &cluster, terms, offer).await?;
+            submit(&log, update, &cluster, &events).await
+        };
+        let is_killed = attempt < 3 && r.percent(50);
+        let lifetime = if is_killed { r.millis(0, 500) } else { Duration::MAX };
+        if timeout(lifetime, requesting).await == Ok(Ok(())) {
+            return;
+        }
+        sleep(if is_killed { r.millis(0, 1000) } else { RETRY_DELAY }).await;
+    }
+}
+
+/// Sometimes reads an update's stream or its lock from a former leader, which has neither.
+struct StaleReads {
+    log: Arc<dyn EventLog>,
+    random: Mutex<Random>,
+}
+
+impl StaleReads {
+    fn is_stale(&self, stream: &StreamName) -> bool {
+        stream.as_str().contains("clusterUpdate-") && self.random.lock().unwrap().percent(10)
+    }
+}
+
+impl LogWrapper for StaleReads {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.log
+    }
+
+    async fn read(&self, stream: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        let events = self.log.read(stream, from, max).await?;
+        Ok(if self.is_stale(stream) { Vec::new() } else { events })
+    }
+
+    async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
+        let last = self.log.read_last(stream).await?;
+        Ok(if self.is_stale(stream) { None } else { last })
+    }
 }
 
 pub async fn request_as_intruder(log: Arc<dyn EventLog>, request: Value) {

@@ -337,6 +337,8 @@ pub struct Scenario {
     pub on_call_after: Option<Duration>,
     /// Whether the event store uses locks and reservations.
     pub is_restricted: bool,
+    /// Whether that event store has a history instead, so that workers reject every request.
+    pub is_open: bool,
     /// The operator who repeats `rollback`.
     pub undo: Option<crate::undo::Undo>,
     /// Whether options or operator commands may change the course of the update.
@@ -440,6 +442,7 @@ impl Scenario {
             hooks: Hooks::default(),
             groups: None,
             is_restricted: false,
+            is_open: false,
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
             license_server: LicenseServer::Reachable,

@@ -5,18 +5,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use esdb_rollout_core::codec::access::event_after;
-use esdb_rollout_core::codec::{CHECKPOINT, CheckpointMoved, encode_record};
-use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, Revision, StreamName};
+use esdb_rollout_core::domain::ids::{NEXT_STREAM, Revision, StreamName};
 use esdb_rollout_core::event::CancelRequested;
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::{EventLog, Expected, NewEvent, Position, ReadError, StoredEvent};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Write;
-use esdb_rollout_worker::{advance_checkpoint, checkpoint, reserve};
+use esdb_rollout_store::checkpoint::Checkpoint;
+use esdb_rollout_store::index;
+use esdb_rollout_worker::advance_checkpoint;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
-use crate::reservations::{restricted, with_update, write};
+use crate::access::{make_request, restricted, with_update, write};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -27,8 +28,7 @@ fn resize() -> Value {
 /// Requests another update, which a worker must start within `limit`.
 async fn assert_serves_a_later_request(rig: &Rig, limit: Duration) -> Rig {
     let later = with_update(rig, 1);
-    reserve(&*later.log, later.update).await.unwrap();
-    later.append(request("m6i.xlarge").into(), 1).await;
+    make_request(&later, request("m6i.xlarge")).await.unwrap();
     timeout(limit, later.until("WorkerAssigned", 1)).await.expect("the later request is served");
     later
 }
@@ -41,22 +41,26 @@ async fn a_request_in_a_soft_deleted_stream_gets_no_response_until_it_is_cancell
         rig.delete(stream.as_str(), Write::Delete).await;
         write(&rig, &stream, "UpdateRequested", json!({ "cluster": "prod", "targetInstanceType": "m6i.4xlarge" }))
             .await;
+        index::list(&*rig.log, rig.update, None).await.unwrap();
 
         let (_worker, _stop) = rig.spawn(0);
         let later = assert_serves_a_later_request(&rig, Duration::from_secs(5)).await;
         later.until_end(60 * MINUTE).await.assert_completed();
         assert_eq!(rig.read().await.recorded().len(), 1);
 
-        rig.append(CancelRequested::default().into(), 2).await;
-        rig.until_end(MINUTE).await.assert_verdict("cancelled");
+        // With users, workers have passed the stream.
+        if !rig.log.has_users().await {
+            rig.append(CancelRequested::default().into(), 2).await;
+            rig.until_end(MINUTE).await.assert_verdict("cancelled");
+        }
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rejection_that_an_illegal_history_would_ignore_is_not_appended() {
-    // The first lacks its reservation. The second is unreadable.
-    for (rig, first) in [(restricted().await, resize()), (Rig::new(quick_world(3)), json!(7))] {
-        write(&rig, &rig.update.stream(), "UpdateRequested", first).await;
+    for rig in [restricted().await, Rig::new(quick_world(3))] {
+        write(&rig, &rig.update.stream(), "UpdateRequested", json!(7)).await;
+        index::list(&*rig.log, rig.update, None).await.unwrap();
         let fact = event_after(&rig.update.stream(), Some(Revision(0)), "UpdateResumed", json!({}));
         let metadata = json!({ "worker": "w9", "incarnation": rig.update });
         let fact = NewEvent { metadata, ..fact };
@@ -100,7 +104,7 @@ async fn a_stream_that_needs_many_responses_delays_a_later_request_by_ten_second
     assert_eq!(rig.read().await.count("CommandRefused"), 19);
 }
 
-/// An event store whose reads go to a former leader, which has no event after `end`. Its subscription is current.
+/// An event store whose reads of updates go to a former leader, which has no event after `end`.
 struct FormerLeader {
     log: Arc<dyn EventLog>,
     end: Option<Position>,
@@ -109,7 +113,7 @@ struct FormerLeader {
 
 impl FormerLeader {
     async fn of(rig: &Rig) -> Arc<Self> {
-        let end = rig.log.end_of_log().await.unwrap();
+        let end = rig.log.read_last(&NEXT_STREAM.into()).await.unwrap().unwrap().position;
         Arc::new(Self { log: rig.log.clone(), end, has_stepped_down: AtomicBool::new(false) })
     }
 
@@ -125,22 +129,16 @@ impl LogWrapper for FormerLeader {
 
     async fn read(&self, stream: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
         let mut events = self.log.read(stream, from, max).await?;
-        events.retain(|event| self.has(event.position));
+        events.retain(|event| *stream == index::stream() || self.has(event.position));
         Ok(events)
-    }
-
-    async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
-        let end = self.log.end_of_log().await?;
-        Ok(if self.has(end) { end } else { self.end })
     }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_reserved_request_is_admitted_although_a_former_leader_does_not_have_it() {
+async fn a_listed_request_is_admitted_although_a_former_leader_does_not_have_it() {
     let rig = restricted().await;
     let former_leader = FormerLeader::of(&rig).await;
-    reserve(&*rig.log, rig.update).await.unwrap();
-    rig.append(request("m6i.xlarge").into(), 1).await;
+    make_request(&rig, request("m6i.xlarge")).await.unwrap();
 
     let (_worker, _stop) = Rig { log: former_leader.clone(), ..rig.share() }.spawn(0);
     sleep(Duration::from_secs(3)).await;
@@ -150,18 +148,12 @@ async fn a_reserved_request_is_admitted_although_a_former_leader_does_not_have_i
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn apply_keeps_the_checkpoint_before_a_reserved_request_that_a_former_leader_does_not_have() {
+async fn apply_keeps_a_listed_request_that_a_former_leader_does_not_have() {
     let rig = restricted().await;
-    let stream = StreamName::from(CHECKPOINT_STREAM);
-    let start = CheckpointMoved::from(rig.log.end_of_log().await.unwrap().unwrap());
-    let first = encode_record(&stream, CHECKPOINT, &start, None, &rig.worker(0).writer, rig.clock.wall()).unwrap();
-    rig.log.append(&stream, Expected::NoStream, vec![first]).await.unwrap();
-
     let stale = Rig { log: FormerLeader::of(&rig).await, ..rig.share() };
-    reserve(&*rig.log, rig.update).await.unwrap();
-    rig.append(request("m6i.xlarge").into(), 1).await;
-    timeout(MINUTE, advance_checkpoint(&stale.worker(0))).await.expect_err("it follows the log");
+    make_request(&rig, request("m6i.xlarge")).await.unwrap();
+    timeout(MINUTE / 2, advance_checkpoint(&stale.worker(0))).await.expect_err("it follows the index");
 
-    let request = rig.log.read_last(&rig.update.stream()).await.unwrap().unwrap();
-    assert!(checkpoint(&*rig.log).await.unwrap().1 < request.position);
+    let checkpoint = Checkpoint::read(&*rig.log).await.unwrap().record.unwrap();
+    assert_eq!((checkpoint.next_entry, checkpoint.waiting), (1, vec![rig.update]));
 }

@@ -24,7 +24,8 @@ use esdb_rollout_core::event::{
 use esdb_rollout_core::lifecycle::state::{Body, fold};
 use esdb_rollout_core::ports::{NewEvent, StoredEvent};
 use esdb_rollout_rig::{feature_types, lifecycle_types};
-use esdb_rollout_worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
+use esdb_rollout_store::streams::REVIEW_STREAM;
+use esdb_rollout_worker::{FailuresReviewed, REVIEWED};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};

@@ -21,7 +21,8 @@ use esdb_rollout_core::update::{Activity, History};
 use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
 use esdb_rollout_rig::{Rig, lifecycle_types, quick_world, request};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
-use esdb_rollout_worker::{Limits, Stop, Worker, WorkerError, checkpoint};
+use esdb_rollout_store::checkpoint::Checkpoint;
+use esdb_rollout_worker::{Limits, Stop, Worker, WorkerError};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 use unseen::look;
@@ -664,12 +665,12 @@ async fn an_event_of_another_type_is_no_checkpoint_even_if_it_has_a_position() {
         let data = br#"{"commit":7,"prepare":7}"#.to_vec();
         write(&rig, CHECKPOINT_STREAM, 1, (event_type, data, vec![])).await;
 
-        let (_, position) = checkpoint(&*rig.log).await.unwrap();
-        assert_eq!(position.map(|position| position.commit), expected, "{event_type}");
+        let record = Checkpoint::read(&*rig.log).await.unwrap().record;
+        assert_eq!(record.map(|record| record.commit), expected, "{event_type}");
     }
 }
 
-/// An event store in which one stream is unavailable (as with large events over a slow link), or `$all` is denied.
+/// An event store in which one stream is unavailable (as with large events over a slow link), or the checkpoint is denied.
 struct Withheld {
     stream: String,
     withheld: AtomicBool,
@@ -696,11 +697,11 @@ impl Tap for Withheld {
     }
 
     fn is_away(&self, stream: &str) -> bool {
-        stream != "$all" && self.withholds(stream)
+        stream != CHECKPOINT_STREAM && self.withholds(stream)
     }
 
     fn denies(&self, _: CallKind, stream: &str) -> bool {
-        stream == "$all" && self.withholds(stream)
+        stream == CHECKPOINT_STREAM && self.withholds(stream)
     }
 }
 
@@ -724,12 +725,12 @@ async fn an_unreadable_stream_does_not_block_other_updates() {
 
 /// The worker waits because a starting node denies reads until it can look up permissions.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_worker_without_permission_to_read_all_fails_after_a_minute() {
+async fn a_worker_without_permission_to_read_the_checkpoint_fails_after_a_minute() {
     let rig = Rig::new(quick_world(64));
-    let withheld = Withheld::new("$all");
+    let withheld = Withheld::new(CHECKPOINT_STREAM);
     let (denied, _stop) = tapped(&rig, withheld.clone()).spawn(0);
     let ended = denied.await.unwrap();
-    assert!(matches!(ended, Err(WorkerError::MayNotReadAll(_))), "{ended:?}");
+    assert!(matches!(ended, Err(WorkerError::Store(_))), "{ended:?}");
 
     // A worker that gets the permission within that minute continues.
     let (permitted, stop) = tapped(&rig, withheld.clone()).spawn(1);

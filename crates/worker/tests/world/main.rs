@@ -1,6 +1,7 @@
 //! Complete updates, run by the real worker loop in the simulated world. The tests use virtual time, and start no
 //! servers or processes.
 
+mod access;
 mod auto_scaling;
 mod cancel_and_rollback;
 mod capacity;
@@ -30,7 +31,6 @@ mod other_cluster;
 mod pace;
 mod plan;
 mod recovery_start;
-mod reservations;
 mod result_check;
 mod scheduled_events;
 mod servers;

@@ -17,9 +17,8 @@ use esdb_rollout_core::plan::{Assessment, ResolvedSpec};
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_rig::{Rig, Snapshot, put_spec, quick_world, with_group_access};
 use esdb_rollout_sim::world::World;
-use esdb_rollout_worker::{
-    Commands, Job, Neighbours, RunResult, Stop, Terms, preview, read_history, resolve_spec, unknown_command,
-};
+use esdb_rollout_store::reads::read_history;
+use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Stop, Terms, preview, resolve_spec, unknown_command};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use uuid::Uuid;

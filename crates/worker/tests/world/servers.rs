@@ -17,9 +17,10 @@ use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_sim::world::LicenseServer;
+use esdb_rollout_store::reads::read_history;
 use esdb_rollout_views::plan::PlanView;
 use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
-use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Terms, preview, read_history};
+use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, Terms, preview};
 use serde_json::json;
 
 const LIMIT: Duration = Duration::from_secs(3 * 3600);

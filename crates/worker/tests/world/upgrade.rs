@@ -27,7 +27,8 @@ use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_core::update::Update;
 use esdb_rollout_rig::{Rig, lines, with_group_access};
 use esdb_rollout_sim::world::World;
-use esdb_rollout_worker::{StartPoint, Stop, read_all};
+use esdb_rollout_store::reads::read_all;
+use esdb_rollout_worker::{StartPoint, Stop};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

@@ -9,7 +9,8 @@ use esdb_rollout_core::event::{Event, Operation, ProbeSpec, RetryRequested, Spec
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
-use esdb_rollout_worker::{PROBE_REPORTED, Probe, ProbeReport, probe_stream};
+use esdb_rollout_store::streams::probe_stream;
+use esdb_rollout_worker::{PROBE_REPORTED, Probe, ProbeReport};
 use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;

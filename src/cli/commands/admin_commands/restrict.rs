@@ -6,13 +6,15 @@ use super::store_user::StoreUser;
 use crate::app::access::check;
 use crate::app::access::restrict::Restricting;
 use crate::app::failure::Failure;
+use crate::app::tracked::Tracked;
 use crate::cli::commands::init::request_row;
 use crate::cli::output::advice::Denial;
 use crate::cli::output::print::{note, print, print_screen};
 use crate::codec::access::{GROUP, Method};
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, NEXT_STREAM, RESERVED_STREAM};
+use crate::domain::ids::{ClusterName, INDEX_STREAM, NEXT_STREAM};
 use crate::ports::{AppendError, Clock};
+use crate::store::locks::test_append;
 use crate::views::plain;
 use crate::views::screen::Screen;
 
@@ -58,27 +60,41 @@ async fn test_membership(restricting: &Restricting<'_>, user: &StoreUser<'_>, dr
         return print(&format!("Would test whether user {name} is an operator."));
     }
 
-    restricting.restrict_the_list().await?;
+    restricting.restrict_the_index().await?;
     tokio::time::sleep(POLICY_DELAY).await;
-    match check::test_append(log, &RESERVED_STREAM.into()).await {
+    match test_append(log, &INDEX_STREAM.into()).await {
         Ok(()) => Ok(()),
         Err(AppendError::Denied { .. }) => Err(user.no_operator()),
         Err(error) => Err(Failure::from(error).during(format!("testing whether user {name} is an operator"))),
     }
 }
 
+/// Restricts write access, and returns the earlier requests that stay valid.
 pub(super) async fn execute(
     restricting: &Restricting<'_>,
     dry_run: bool,
     config: &Config,
     clock: &dyn Clock,
+) -> Result<Vec<Tracked>, Failure> {
+    let updates = restricting.updates_to_keep(clock, note).await?;
+    if !dry_run {
+        let of_notifications = crate::notify::streams(&config.notify, config.clusters.keys());
+        let restricted = restricting.execute(of_notifications, &updates).await;
+        restricted.map_err(|failure| failure.during("restricting write access"))?;
+    }
+    Ok(updates)
+}
+
+pub(super) fn report(
+    restricting: &Restricting<'_>,
+    updates: &[Tracked],
+    dry_run: bool,
+    config: &Config,
+    clock: &dyn Clock,
 ) -> Result<(), Failure> {
     let clusters = &config.clusters;
-    let updates = restricting.updates_to_reserve(clock, note).await?;
-    if !dry_run {
-        let of_notifications = crate::notify::streams(&config.notify, clusters.keys());
-        let restricted = restricting.execute(of_notifications, &updates, clock, note).await;
-        restricted.map_err(|failure| failure.during("restricting write access"))?;
+    if clusters.is_empty() {
+        return Ok(());
     }
 
     let is_new = !restricting.new_clusters().is_empty();
@@ -91,7 +107,7 @@ pub(super) async fn execute(
         _ => format!("Only {operators} can now control the updates of {names}."),
     })?;
 
-    if is_new && restricting.method == Method::StreamAcls {
+    if is_new {
         note(&format!(
             "Your own clients that append requests need an ID from {NEXT_STREAM} (docs/reference/events.md)."
         ));

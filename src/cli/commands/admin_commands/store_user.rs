@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::app::access::{Grantee, join_the_operators};
 use crate::app::failure::Failure;
 use crate::cli::commands::grant::Grant;
-use crate::cli::queries::read_all::{self, WRONG_CREDENTIALS};
+use crate::cli::queries::permissions::{self, WRONG_CREDENTIALS};
 use crate::cli::wire;
 use crate::config::{Config, LoginSource, SecretFile};
 use crate::domain::ids::ClusterName;
@@ -56,7 +56,7 @@ impl<'a> StoreUser<'a> {
             ))));
         }
 
-        let is_configured = read_all::store_user(config).is_some_and(|user| user == name);
+        let is_configured = permissions::store_user(config).is_some_and(|user| user == name);
         let connection = if is_configured { Some(connect(config, None)?) } else { None };
         if let Some(log) = &connection
             && log.rejects_credentials().await

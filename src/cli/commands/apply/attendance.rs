@@ -103,7 +103,7 @@ impl<'a> Attendance<'a> {
             Options { goal, stays: false, deadline: None }
         };
 
-        let advancing = advance_checkpoint(&foreground.worker).then(|()| std::future::pending::<Infallible>());
+        let advancing = Box::pin(advance_checkpoint(&foreground.worker));
         let is_ctrl_z = |interrupt| interrupt == Interrupt::Pause(interrupts::CTRL_Z);
         let suspension = interrupts::wait_for(&foreground.interrupts, is_ctrl_z).then(|()| {
             note(NOT_SUSPENDED);

@@ -13,7 +13,6 @@ use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::cli::commands::{plan, start};
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::output::advice::init_command;
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{form, note, print};
@@ -51,8 +50,6 @@ impl Apply<'_> {
         let clock = self.foreground.clock();
 
         start::refuse_if_invalid(submission, known_commands, log, clock).await?;
-        // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
-        log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
 
         let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
         let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
@@ -63,7 +60,7 @@ impl Apply<'_> {
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
         let (mut plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
-        if let Some(tracked) = requested_earlier(worker, self.args.id, &submission.request).await? {
+        if let Some(tracked) = requested_earlier(worker, self.args.id, submission).await? {
             return Ok(Confirmation::Exists(Box::new(tracked)));
         }
         if let Some(reason) = only_from::refusal(&self.args.only_from, &plan) {
@@ -154,12 +151,5 @@ impl Apply<'_> {
         }
         self.is_at_keyboard.store(was_idle && is_idle(), Ordering::Relaxed);
         Ok(())
-    }
-
-    /// Other streams have been read by now, so a denial is not due to a wrong password.
-    fn cannot_read_all(&self, error: ReadError) -> Failure {
-        let ReadError::Denied { .. } = error else { return error.into() };
-        let command = init_command(self.foreground.store_user.as_deref().unwrap_or("USER"), self.config);
-        Failure::other(anyhow::anyhow!("the event store's user cannot read $all; an admin must run once: {command}"))
     }
 }

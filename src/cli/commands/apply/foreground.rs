@@ -35,8 +35,6 @@ pub struct Foreground {
     pub(crate) keyboard: Option<Keyboard>,
     /// The setting `standing_worker`.
     pub(crate) expects_a_worker: bool,
-    /// The event store's user, for the command that grants it a missing permission.
-    pub(crate) store_user: Option<String>,
     /// The warning for each cluster to which the write probe may be unable to connect.
     pub(crate) probe_warnings: BTreeMap<ClusterName, String>,
     pub(crate) credentials_expiry: ExpiryLookup,
@@ -54,7 +52,6 @@ impl Foreground {
             known_commands: KnownCommands::default(),
             keyboard: None,
             expects_a_worker: true,
-            store_user: None,
             probe_warnings: BTreeMap::new(),
             credentials_expiry: Box::new(|_| async { None }.boxed()),
             on_worker_start: Box::new(|_, _| ()),

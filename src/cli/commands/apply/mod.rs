@@ -65,7 +65,7 @@ use crate::views::status::Status;
 use crate::views::trouble::LiveObservations;
 use crate::views::update_state::UpdateState;
 use crate::worker::session::{Heartbeats, MemberCheck};
-use crate::worker::{ClusterHandle, ClusterPoller, checkpoint};
+use crate::worker::{ClusterHandle, ClusterPoller};
 
 const NOTHING_STARTED: &str = "nothing was started";
 const CHECKING_MEMBERS: &str = "checking for up to 10 s whether every member is running";
@@ -163,7 +163,7 @@ impl Apply<'_> {
 
         let unfinished = read_unfinished().await?;
         if unfinished.is_some()
-            && let Some(tracked) = requested_earlier(&self.foreground.worker, self.args.id, &submission.request).await?
+            && let Some(tracked) = requested_earlier(&self.foreground.worker, self.args.id, &submission).await?
         {
             return self.resume(tracked).await;
         }
@@ -226,8 +226,8 @@ impl Apply<'_> {
             request.plan_digest.clone_from(&plan.digest);
         }
 
-        let (_, checkpoint_position) = checkpoint(log).await?;
-        if checkpoint_position.is_none() {
+        // With users, the request initialises the event store after it has restricted it.
+        if !log.has_users().await {
             initialise(log, clock).await?;
         }
 
@@ -249,13 +249,21 @@ impl Apply<'_> {
     async fn append_request(&self, submission: &Submission) -> Result<UpdateId, Failure> {
         let update = self.args.id.unwrap_or_else(|| UpdateId(fresh_id()));
         let members = gossiped_members(&*self.handle.admin, &self.handle.seeds).await;
-        let Err(failure) = submit(update, submission, &members, self.foreground.log(), self.foreground.clock()).await
+        let Err(failure) = submit(
+            update,
+            submission,
+            &members,
+            self.handle.store_terms(),
+            self.foreground.log(),
+            self.foreground.clock(),
+        )
+        .await
         else {
             return Ok(update);
         };
 
         // Another process with the same `--id` may have been faster.
-        match requested_earlier(&self.foreground.worker, self.args.id, &submission.request).await? {
+        match requested_earlier(&self.foreground.worker, self.args.id, submission).await? {
             Some(_) => Ok(update),
             None => Err(failure),
         }

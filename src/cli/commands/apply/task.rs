@@ -6,14 +6,14 @@ use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::app::request::Submission;
 use crate::app::request_differences::differences;
+use crate::app::start::list_if_repeated;
 use crate::app::tracked::Tracked;
-use crate::app::trust::Trust;
+use crate::app::trust::require_operators;
 use crate::app::unfinished::{is_same_request, read_if_any_even_without_leader};
 use crate::cli::args::update::UpdateArgs;
 use crate::cli::named::{Selection, superseded};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
-use crate::event::UpdateRequested;
 use crate::exit::Exit;
 use crate::views::plain;
 use crate::worker::Worker;
@@ -30,7 +30,7 @@ impl Task {
         if args.update.is_some() {
             let named = UpdateArgs { id: args.update.clone(), cluster: args.request.cluster.clone() };
             let update = Selection::new(named, config, &**log, &**clock).await?.update().await?;
-            return Ok(Self::Continue(Box::new(read_to_continue(worker, update).await?.existing()?)));
+            return Ok(Self::Continue(Box::new(read_to_continue(worker, update, None).await?.existing()?)));
         }
         if args.recover {
             return cluster_or_only(args.request.cluster.as_deref(), config).map(Self::Recover);
@@ -39,7 +39,7 @@ impl Task {
         let superseded = superseded(&args.request, config, &**log, &**clock).await?;
         let submission = args.operation.request(&args.request, superseded, config)?;
         only_from::require_a_digest(&args.only_from, &submission.request)?;
-        match requested_earlier(worker, args.id, &submission.request).await? {
+        match requested_earlier(worker, args.id, &submission).await? {
             Some(tracked) => Ok(Self::Continue(Box::new(tracked))),
             None => Ok(Self::Request(Box::new(submission))),
         }
@@ -62,10 +62,11 @@ impl Task {
 pub(super) async fn requested_earlier(
     worker: &Worker,
     id: Option<UpdateId>,
-    request: &UpdateRequested,
+    submission: &Submission,
 ) -> Result<Option<Tracked>, Failure> {
     let Some(id) = id else { return Ok(None) };
-    let tracked = read_to_continue(worker, id).await?;
+    let request = &submission.request;
+    let tracked = read_to_continue(worker, id, Some(submission)).await?;
     // An intact history needs no further read, which would fail while the event store waits for the update's node.
     let is_intact = tracked.history.recorded().first().is_some_and(|first| first.revision == Revision(0));
     if !is_intact {
@@ -85,17 +86,27 @@ pub(super) async fn requested_earlier(
     Err(Failure::refused(lines.join("\n")))
 }
 
-/// Reads an update, if any, and refuses one that is known to lack a required reservation. If that cannot be read, the
-/// event store may be waiting for the update's node, and a worker checks it again before any admission.
-async fn read_to_continue(worker: &Worker, update: UpdateId) -> Result<Tracked, Failure> {
+/// Reads an update, if any, and refuses one that is known to be unlisted, unless it can be listed as the `repeated`
+/// request. If that cannot be read, the event store may be waiting for the update's node, and a worker checks it again
+/// before any admission.
+async fn read_to_continue(
+    worker: &Worker,
+    update: UpdateId,
+    repeated: Option<&Submission>,
+) -> Result<Tracked, Failure> {
     let log = &*worker.log;
-    let (tracked, trust) = tokio::join!(read_if_any_even_without_leader(log, &*worker.clock, update), Trust::read(log));
-    let tracked = tracked?;
+    let tracked = read_if_any_even_without_leader(log, &*worker.clock, update).await?;
 
-    match async { trust?.require(log, &tracked).await }.await {
+    let checking = async {
+        if let Some(submission) = repeated {
+            list_if_repeated(&tracked, submission, log, &*worker.clock).await?;
+        }
+        require_operators(log, &tracked).await
+    };
+    match checking.await {
         Ok(()) => {}
         Err(failure) if failure.exit() == Exit::Refused => return Err(failure),
-        Err(failure) => tracing::debug!(%update, %failure, "cannot check whether the update is reserved"),
+        Err(failure) => tracing::debug!(%update, %failure, "cannot check whether the update is listed"),
     }
     Ok(tracked)
 }

@@ -11,6 +11,7 @@ mod screen;
 mod stopped;
 mod store;
 mod subject;
+mod write_access;
 mod zones;
 
 use clap::Args;

@@ -4,20 +4,17 @@ use super::certificates::{STORE_REMEDIES, TlsSettings, check_nodes, check_store_
 use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
 use super::subject::Subject;
+use super::write_access;
 use crate::app::first_write::{candidates, cluster_of, to_store};
 use crate::app::waiting_requests::queued_requests;
-use crate::cli::output::advice::init_command;
 use crate::cli::output::print::note;
-use crate::cli::queries::read_all::{
-    Access, WRONG_CREDENTIALS, Writers, access, open_to_every_user, set_a_login, writers,
-};
+use crate::cli::queries::permissions::{Access, WRONG_CREDENTIALS, access, set_a_login};
 use crate::cli::wire;
 use crate::cli::wire::Adapters;
-use crate::codec::access::Method;
 use crate::config::Config;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::worker::checkpoint;
+use crate::store::checkpoint::is_initialised;
 
 /// The check whose note precedes the first event.
 pub(super) const FIRST_WRITE: &str = "first write";
@@ -59,8 +56,8 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
     }
     note_shared_store(config, &log, findings).await;
 
-    let position = match checkpoint(&log).await {
-        Ok((_, position)) => position,
+    let is_initialised = match is_initialised(&log).await {
+        Ok(is_initialised) => is_initialised,
         Err(ReadError::Denied { .. }) => {
             check_permissions(config, user, &log, findings).await;
             findings.warn("initialisation", "not checked: the checkpoint is unreadable", "fix the permissions first");
@@ -72,18 +69,17 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
         }
     };
     check_permissions(config, user, &log, findings).await;
-    check_writers(config, &log, findings).await;
-    match (position, config.standing_worker) {
-        (Some(_), _) => findings.ok("initialisation", "the event store is initialised"),
-        (None, false) => findings.ok_with_summary(
-            "initialisation",
-            "not needed yet: the first `apply` initialises the event store",
-            "left to the first `apply`",
-        ),
-        (None, true) => {
-            let fix = user.map_or("esdb-rollout init".to_owned(), |user| init_command(user, config));
-            findings.fail("initialisation", "the event store is not initialised", fix);
-        }
+    write_access::check(config, user, &log, findings).await;
+    if is_initialised {
+        findings.ok("initialisation", "the event store is initialised");
+    } else if !config.standing_worker {
+        let detail = "not needed yet: the first `apply` initialises the event store";
+        findings.ok_with_summary("initialisation", detail, "left to the first `apply`");
+    } else if log.has_users().await {
+        let detail = "not needed yet: the first write initialises the event store";
+        findings.ok_with_summary("initialisation", detail, "left to the first write");
+    } else {
+        findings.fail("initialisation", "the event store is not initialised", "esdb-rollout init");
     }
 
     for cluster in config.clusters.keys() {
@@ -117,7 +113,7 @@ async fn note_shared_store(config: &Config, log: &EventStoreLog, findings: &mut 
 async fn check_permissions(config: &Config, user: Option<&str>, log: &EventStoreLog, findings: &mut Findings) {
     const CHECK: &str = "permissions";
     match access(config, user, log).await {
-        Ok(Access::Allowed) => findings.ok(CHECK, "can read $all, and read and write the streams of updates"),
+        Ok(Access::Allowed) => findings.ok(CHECK, "can read and write the streams of updates"),
         Ok(Access::Denied(denial)) if denial.blocks_updates() => {
             findings.fail(CHECK, denial.summary(), denial.fix(config));
         }
@@ -125,25 +121,5 @@ async fn check_permissions(config: &Config, user: Option<&str>, log: &EventStore
         Ok(Access::NeedsUser) => findings.fail(CHECK, "an anonymous user cannot run updates", set_a_login(config)),
         Ok(Access::WrongCredentials) => findings.fail(CHECK, WRONG_CREDENTIALS, "correct `credentials_file`"),
         Err(failure) => findings.fail(CHECK, failure, "correct that, and run `doctor` again"),
-    }
-}
-
-/// Checks that no user but the operators can control updates.
-async fn check_writers(config: &Config, log: &EventStoreLog, findings: &mut Findings) {
-    const CHECK: &str = "write access";
-    match writers(config, log).await {
-        Ok(Writers::Anyone) => findings.ok(CHECK, "no users: whoever can reach the event store can control updates"),
-        Ok(Writers::Operators(Method::StreamAcls)) => findings.ok(CHECK, "restricted to operators, by stream ACLs"),
-        Ok(Writers::Operators(Method::StreamPolicies)) => {
-            findings.ok(CHECK, "restricted to operators, by the stream policies as `init` left them");
-        }
-        Ok(Writers::Operators(Method::DefaultAcl)) => {
-            findings.ok(CHECK, "restricted to operators, by the default ACL as `init` found it");
-        }
-        Ok(Writers::EveryUser(clusters)) => {
-            let (found, command) = open_to_every_user(&clusters, config);
-            findings.fail(CHECK, found, command);
-        }
-        Err(error) => findings.fail(CHECK, error, "correct that, and run `doctor` again"),
     }
 }

@@ -57,6 +57,7 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
         first_answer_timeout: None,
         fence: true,
         allow_writes: false,
+        allow_open_store: false,
         cluster_dns: nodes.cluster_dns.clone(),
         max_reserved_places: RESERVED_PLACES,
         group_access: GroupAccess::default(),

@@ -24,7 +24,7 @@ use crate::cli::args::global::Global;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::node_check::CHECK_THE_NODES;
 use crate::cli::output::print::{note, print_screen};
-use crate::cli::queries::read_all;
+use crate::cli::queries::permissions;
 use crate::cli::wire;
 use crate::cli::wire::Adapters;
 use crate::config::{Config, DEFAULT_FILE, Overrides, relative_if_below};
@@ -163,7 +163,7 @@ async fn check_store(file: PathBuf, has_tls: bool) {
     let Ok(config) = Config::load(&Overrides { file: Some(file), ..Overrides::default() }) else { return };
     let Ok(log) = wire::store(&config, "esdb-rollout setup") else { return };
     // An event store without TLS has no users, and therefore no permissions.
-    if has_tls && let Some(warning) = read_all::warning(&config, &log).await {
+    if has_tls && let Some(warning) = permissions::warning(&config, &log).await {
         note(&warning);
     }
     if let Ok(Some(write)) = to_store(&log, &candidates(&config, &Adapters)).await {

@@ -7,6 +7,7 @@ use futures::future::{join_all, select_ok};
 use super::target::GivenCluster;
 use super::{prompt, voters};
 use crate::app::failure::Failure;
+use crate::cli::output::print::note;
 use crate::cli::queries::certificate::{Certificate, PROBE_CANNOT_CONNECT, Remedies, explain_rejection};
 use crate::cli::queries::membership::{CHECK_ROUTE, Members, NodeAccess, access};
 use crate::cli::wire::credentials;
@@ -24,7 +25,10 @@ const REMEDIES: Remedies<'static> = Remedies {
                  the only host if it covers that; otherwise make the nodes advertise names that the certificates \
                  cover (AdvertiseHostToClientAs), or reissue the certificates",
 };
-const SET_USER: &str = "pass --credentials-file FILE, with `user:password` of a user in $ops or $admins";
+const SET_USER: &str = "pass --credentials-file FILE, with `user:password` of a user in $ops or $admins, such as ops";
+
+/// The password that the server gives its built-in users.
+const DEFAULT_PASSWORD: &str = "changeit";
 
 /// A cluster's members, and the settings with which they were reached.
 pub(super) struct Nodes {
@@ -164,10 +168,18 @@ async fn log_in(
     loop {
         let credentials = credentials(login.as_ref())?;
         let user = credentials.as_ref().map(|credentials| credentials.user.clone());
+        let has_default_password = credentials.as_ref().is_some_and(|login| login.password == DEFAULT_PASSWORD);
         let admin = HttpAdmin::new(AdminConfig { credentials, ..anonymous.clone() }).map_err(Failure::usage)?;
         let access = access(&admin, seed).await.map_err(not_a_node)?;
 
         let problem = match (access, user) {
+            (NodeAccess::Operator, Some(user)) if has_default_password && anonymous.tls => {
+                note(&plain(&format!(
+                    "warning: user `{user}` has the server's default password, so anybody who can reach the cluster can \
+                     control its updates. Change it (docs/how-to/database-user.md)"
+                )));
+                return Ok((admin, login));
+            }
             (NodeAccess::Operator | NodeAccess::Unknown, _) => return Ok((admin, login)),
             _ if !anonymous.tls => {
                 return Err(Failure::usage(format!(

@@ -251,7 +251,8 @@ pub(crate) async fn submit_follow_up(
     let members = polls.members(&follow_up.request.cluster).await;
     let submission = prepare(follow_up, log, polls.clock).await?;
     let update = UpdateId(fresh_id());
-    submit(update, &submission, &members, log, polls.clock).await?;
+    let terms = polls.config.store_terms(&follow_up.request.cluster);
+    submit(update, &submission, &members, terms, log, polls.clock).await?;
     Ok(update)
 }
 

@@ -58,9 +58,6 @@ impl Bug {
         if self == Bug::IgnoresTheFreeze && stream.as_str() == FREEZES {
             event.event_type = "ClusterThawed".into();
         }
-        if self == Bug::OverlooksTheRestriction && stream.as_str() == crate::restriction::ACCESS {
-            event.data["clusters"] = json!([]);
-        }
 
         let own_stream = format!("updateWorker-w{}", ports.process.slot() + 1);
         let is_other_heartbeat = stream.as_str().starts_with("updateWorker-") && stream.as_str() != own_stream;

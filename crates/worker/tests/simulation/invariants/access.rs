@@ -1,5 +1,6 @@
-//! The `access` rule, in an event store with locks: a request without a reservation has no effect, no stream is written
-//! before it is locked, and an unused reservation is on offer.
+//! The `access` rule, in an event store with users. No update is admitted while it is open, and an unlisted request has
+//! no effect. Once it is restricted, no stream is written before it is locked. An offer is listed before it is replaced,
+//! and an unused one is left.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,9 +14,10 @@ use crate::restriction::{ACCESS, INTRUDERS_HEARTBEATS, INTRUDERS_UPDATE};
 /// What the log shows about write access.
 #[derive(Debug, Default)]
 pub struct AccessTruth {
+    pub has_users: bool,
     is_restricted: bool,
     locked: BTreeSet<String>,
-    reserved: BTreeSet<String>,
+    listed: BTreeSet<String>,
     offered: Vec<String>,
     written: BTreeSet<String>,
 }
@@ -30,50 +32,75 @@ impl AccessTruth {
 impl Checker {
     pub(super) fn check_access(&mut self, now: Duration, record: &Record) {
         let stream = record.stream.as_str();
-        self.access.is_restricted |= stream == ACCESS;
         let is_ours =
             ["$$", "clusterUpdate-", "update", "probeWrites-"].iter().any(|prefix| stream.starts_with(prefix));
-        if !self.access.is_restricted || !is_ours {
+        if !self.access.has_users || !is_ours {
             return;
         }
 
         let data: Value = serde_json::from_slice(&record.data).unwrap_or_default();
-        let named = format!("clusterUpdate-{}", data["update"].as_str().unwrap_or_default());
         if let Some(subject) = stream.strip_prefix("$$") {
             let operators = json!(["$admins", "$ops", "esdb-rollout"]);
-            if ["$w", "$d", "$mw"].iter().all(|permission| data["$acl"][permission] == operators) {
+            let acl = &data["$acl"];
+            if acl["$w"] == operators && acl["$mw"] == operators && acl["$d"] == json!(["$admins"]) {
                 self.access.locked.insert(subject.to_owned());
             } else {
                 self.access.locked.remove(subject);
             }
-        } else if stream == "updateWorkerReserved" {
-            self.access.reserved.insert(named);
+            return;
+        }
+
+        self.access.is_restricted |= stream == ACCESS;
+        let named = format!("clusterUpdate-{}", data["update"].as_str().unwrap_or_default());
+        if let Some(problem) = self.access_problem(record, &data, &named) {
+            self.violation("access", now, problem);
+        }
+
+        if stream == "updateWorkerReserved" {
+            self.access.listed.insert(named);
         } else if stream == "updateWorkerNext" {
-            if !self.access.reserved.contains(&named) || !self.access.locked.contains(&named) {
-                self.violation("access", now, "an ID without a reservation is on offer".into());
-            }
             self.access.offered.push(named);
         }
-
-        let intruder = INTRUDERS_UPDATE.to_string();
-        if data["supersededBy"] == intruder || (record.event_type == "UpdateAdmitted" && data["update"] == intruder) {
-            self.violation("access", now, format!("a request without a reservation has caused {}", record.event_type));
-        }
-
-        // `init` locks the other streams.
-        let needs_a_lock = ["clusterUpdate-", "updateWorker-", "probeWrites-"].iter().any(|p| stream.starts_with(p));
-        let is_intruders = stream == INTRUDERS_HEARTBEATS || stream.ends_with(&intruder);
-        if needs_a_lock && !is_intruders && !self.access.locked.contains(stream) {
-            self.violation("access", now, format!("{} is written to a stream without a lock", record.event_type));
-        }
         self.access.written.insert(stream.to_owned());
+    }
+
+    /// `named` is the stream of the update that the record names.
+    fn access_problem(&self, record: &Record, data: &Value, named: &str) -> Option<String> {
+        let AccessTruth { is_restricted, locked, listed, offered, written, .. } = &self.access;
+        let stream = record.stream.as_str();
+        let intruder = INTRUDERS_UPDATE.to_string();
+
+        if data["supersededBy"] == intruder || (record.event_type == "UpdateAdmitted" && !listed.contains(named)) {
+            return Some(format!("an unlisted request has caused {}", record.event_type));
+        }
+        if record.event_type == "UpdateAdmitted" && !is_restricted {
+            return Some("an update is admitted in an open event store".into());
+        }
+        if stream == "updateWorkerReserved" && !written.contains(named) {
+            return Some("an ID without a request is listed".into());
+        }
+
+        if stream == "updateWorkerNext" {
+            if *is_restricted && !locked.contains(named) {
+                return Some("an ID without a lock is on offer".into());
+            }
+            if offered.last().is_some_and(|last| written.contains(last) && !listed.contains(last)) {
+                return Some("a used offer is replaced before it is listed".into());
+            }
+        }
+
+        let is_intruders = stream == INTRUDERS_HEARTBEATS || stream.ends_with(&intruder);
+        if *is_restricted && !is_intruders && !locked.contains(stream) {
+            return Some(format!("{} is written to a stream without a lock", record.event_type));
+        }
+        None
     }
 
     /// Checks the end of a run in which a standing worker can use the event store.
     pub fn check_offer(&mut self, now: Duration) {
         let is_unused = self.access.offered.last().is_some_and(|offer| !self.access.written.contains(offer));
-        if self.access.is_restricted && !is_unused {
-            self.violation("access", now, "no unused reservation is on offer".into());
+        if self.access.has_users && !is_unused {
+            self.violation("access", now, "no unused ID is on offer".into());
         }
     }
 }

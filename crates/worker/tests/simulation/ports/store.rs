@@ -14,7 +14,6 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::{FaultyPorts, WorkerProcess};
 use crate::bugs::Bug;
 use crate::invariants::{StoreRequest, who};
-use crate::restriction::ACCESS;
 use crate::scenario::{FaultKind, Side, Site};
 
 /// The event store client's timeout for one request.
@@ -58,9 +57,9 @@ impl FaultyPorts {
 
     /// Whether an append to this stream is a [`Site::Append`], at which the worker can crash.
     fn is_fault_site(stream: &StreamName) -> bool {
-        let prefixes =
-            ["clusterUpdate-", "updatedCluster-", "updateWorkerCheckpoint", "updateWorkerReserved", "updateWorkerNext"];
-        prefixes.iter().any(|prefix| stream.as_str().starts_with(prefix))
+        let prefixes = ["clusterUpdate-", "updatedCluster-", "$$updateWorkerReserved"];
+        let names = ["updateWorkerAccess", "updateWorkerCheckpoint", "updateWorkerReserved", "updateWorkerNext"];
+        prefixes.iter().any(|prefix| stream.as_str().starts_with(prefix)) || names.contains(&stream.as_str())
     }
 
     /// If a fault affects this read, waits for as long as it takes to fail, and returns its error.
@@ -164,6 +163,27 @@ impl FaultyPorts {
             self.report_contact(stream);
         }
         answer
+    }
+
+    /// Holds back a subscription's items while the process's subscriptions are silent.
+    fn with_silences(&self, mut inner: mpsc::Receiver<Feed>) -> mpsc::Receiver<Feed> {
+        let (sender, feed) = mpsc::channel(64);
+        let process = self.process.clone();
+        tokio::spawn(async move {
+            loop {
+                let item = tokio::select! {
+                    item = inner.recv() => item,
+                    () = sender.closed() => None,
+                };
+                let Some(item) = item else { return };
+
+                wait_out_silence(&process).await;
+                if sender.send(item).await.is_err() {
+                    return;
+                }
+            }
+        });
+        feed
     }
 
     /// How long an append takes, if the event store is slow.
@@ -275,10 +295,6 @@ impl wrapper::LogWrapper for FaultyPorts {
     }
 
     async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
-        // Without a restriction, these reads take no time and draw no fault, so that each seed keeps its run.
-        if !self.shared.is_restricted && [ACCESS, "updateWorkerNext"].contains(&stream.as_str()) {
-            return Ok(None);
-        }
         if let Some(heartbeat) = self.shared.bug.and_then(|bug| bug.invents_heartbeat(self, stream)) {
             return Ok(Some(heartbeat));
         }
@@ -305,24 +321,11 @@ impl wrapper::LogWrapper for FaultyPorts {
     }
 
     async fn subscribe(&self, from: StartFrom, prefixes: &[&str]) -> mpsc::Receiver<Feed> {
-        let mut inner = self.log.subscribe(from, prefixes).await;
-        let (sender, feed) = mpsc::channel(64);
-        let process = self.process.clone();
-        tokio::spawn(async move {
-            loop {
-                let item = tokio::select! {
-                    item = inner.recv() => item,
-                    () = sender.closed() => None,
-                };
-                let Some(item) = item else { return };
+        self.with_silences(self.log.subscribe(from, prefixes).await)
+    }
 
-                wait_out_silence(&process).await;
-                if sender.send(item).await.is_err() {
-                    return;
-                }
-            }
-        });
-        feed
+    async fn subscribe_to_stream(&self, stream: &StreamName, from: Revision) -> mpsc::Receiver<Feed> {
+        self.with_silences(self.log.subscribe_to_stream(stream, from).await)
     }
 
     async fn set_max_count(&self, stream: &StreamName, count: u64) -> Result<bool, AppendError> {

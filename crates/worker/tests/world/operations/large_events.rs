@@ -3,7 +3,7 @@
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_rig::quick_world;
 use esdb_rollout_sim::world::Consumer;
-use esdb_rollout_worker::read_all;
+use esdb_rollout_store::reads::read_all;
 
 use super::*;
 

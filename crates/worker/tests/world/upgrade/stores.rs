@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use esdb_rollout_core::codec::{CHECKPOINT, CheckpointMoved};
-use esdb_rollout_core::domain::ids::{Address, Revision, StreamName, UpdateId};
+use esdb_rollout_core::codec::CHECKPOINT;
+use esdb_rollout_core::domain::ids::{Address, CHECKPOINT_STREAM, Revision, StreamName, UpdateId};
 use esdb_rollout_core::ports::{Expected, NewEvent};
+use esdb_rollout_rig::users::OPERATOR;
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
-use esdb_rollout_worker::{StartPoint, Stop, restriction};
+use esdb_rollout_store::checkpoint::Checkpoint;
+use esdb_rollout_store::locks::restriction;
+use esdb_rollout_worker::{StartPoint, Stop};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -38,7 +41,7 @@ async fn recorded_store(name: &str) -> Rig {
         if event.event_type == CHECKPOINT {
             let recorded = event.data["commit"].as_u64().unwrap();
             let (_, position) = new_positions.range(..=recorded).next_back().unwrap();
-            event.data = json!(CheckpointMoved::from(*position));
+            event.data = json!(position);
         }
 
         let previous = line["revision"].as_u64().unwrap().checked_sub(1).map(Revision);
@@ -46,7 +49,7 @@ async fn recorded_store(name: &str) -> Rig {
         new_positions.insert(line["position"].as_u64().unwrap(), rig.log.end_of_log().await.unwrap().unwrap());
         last_update = UpdateId::from_stream(&stream);
     }
-    Rig { update: last_update.unwrap(), ..rig.share() }
+    Rig { update: last_update.unwrap(), ..rig.as_user(OPERATOR) }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -54,7 +57,7 @@ async fn the_request_that_waits_in_a_restricted_store_is_run() {
     for name in ["285868a2/started", "285868a2/offered"] {
         let rig = recorded_store(name).await;
         let restriction = restriction(&*rig.log).await.unwrap().unwrap();
-        assert!(restriction.requires_reservation(&"prod".into()), "{name}");
+        assert!(restriction.relies_on_the_index(&"prod".into()), "{name}");
         assert_eq!(rig.read().await.recorded().len(), 1, "{name}");
 
         let (_stop, stopped) = watch::channel(Stop::No);
@@ -63,6 +66,23 @@ async fn the_request_that_waits_in_a_restricted_store_is_run() {
         worker.abort();
 
         rig.world.with(|w| (0..3).for_each(|n| assert_eq!(w.instance_type(n), "m6i.xlarge", "{name}")));
+        rig.world.stop();
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_request_that_the_checkpoint_had_passed_stays_ignored() {
+    for name in ["285868a2/started", "285868a2/offered"] {
+        let rig = recorded_store(name).await;
+        let request = rig.log.read_last(&rig.update.stream()).await.unwrap().unwrap();
+        crate::access::write(&rig, &CHECKPOINT_STREAM.into(), CHECKPOINT, json!(request.position)).await;
+
+        let (worker, _stop) = rig.spawn(9);
+        tokio::time::sleep(std::time::Duration::from_secs(120)).await;
+        assert_eq!(rig.read().await.recorded().len(), 1, "{name}");
+        let checkpoint = Checkpoint::read(&*rig.log).await.unwrap().record.unwrap();
+        assert!(checkpoint.next_entry > 0 && checkpoint.waiting.is_empty(), "{name}: {checkpoint:?}");
+        worker.abort();
         rig.world.stop();
     }
 }

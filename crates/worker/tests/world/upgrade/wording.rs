@@ -11,8 +11,10 @@ use esdb_rollout_core::ports::{Expected, NewEvent, StoredEvent};
 use esdb_rollout_core::update::History;
 use esdb_rollout_rig::{Rig, request};
 use esdb_rollout_sim::world::World;
+use esdb_rollout_store::reads::read_all;
+use esdb_rollout_store::streams::freeze_stream;
 use esdb_rollout_views::timeline::Line;
-use esdb_rollout_worker::{CLUSTER_FROZEN, freeze_stream, read_all};
+use esdb_rollout_worker::CLUSTER_FROZEN;
 use serde_json::{Value, json};
 use uuid::Uuid;
 

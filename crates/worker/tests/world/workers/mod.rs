@@ -16,7 +16,8 @@ use esdb_rollout_core::event::{AssignedBecause, CancelRequested, Event, WorkerAs
 use esdb_rollout_core::lifecycle::state::{End, State};
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_sim::model::{Fault, Write};
-use esdb_rollout_worker::{Limits, REVIEW_STREAM, REVIEWED, Stop, Worker, WorkerError};
+use esdb_rollout_store::streams::REVIEW_STREAM;
+use esdb_rollout_worker::{Limits, REVIEWED, Stop, Worker, WorkerError};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;

@@ -12,11 +12,11 @@ use crate::domain::ids::ClusterName;
 use crate::event::{Event, UpdateRequested};
 use crate::foreground::is_paused_by_an_operator;
 use crate::lifecycle::state::{Recorded, State};
+use crate::store::heartbeats::has_no_standing_worker;
 use crate::update::follow_up::Meaning;
 use crate::views::hearing::Hearing;
 use crate::views::trouble::LiveObservations;
 use crate::worker::listen;
-use crate::worker::session::Heartbeats;
 
 /// An `apply` whose lease expires within this time is waited for. It has already missed a heartbeat, and a stored
 /// command would wait almost as long for its response.
@@ -47,7 +47,7 @@ impl Control<'_> {
         if self.config.standing_worker || !self.config.clusters.contains_key(cluster) {
             return false;
         }
-        Heartbeats::new(Some(cluster.clone()), self.clock.now()).finds_none_recently(self.log).await
+        has_no_standing_worker(self.log, cluster, self.clock.wall()).await
     }
 
     async fn only_needs_to_run(&self, tracked: &Tracked) -> bool {

@@ -19,7 +19,7 @@ const STREAM_MAX: usize = 50_000;
 const BYTES_MAX: usize = 16 << 20;
 
 /// The `seen` time for a reader that does not measure how long ago an event was first read.
-pub(crate) const UNTIMED: Moment = Moment(Duration::ZERO);
+pub const UNTIMED: Moment = Moment(Duration::ZERO);
 
 /// Reads a stream from revision `from` to its end. Refuses a stream of over 50,000 events or 16 MiB.
 pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -> Result<Vec<StoredEvent>, ReadError> {
@@ -49,7 +49,7 @@ pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -
 }
 
 /// How many of a cluster's latest updates a worker reads the admissions of. They fill one page.
-pub(crate) const RECENT_UPDATES: usize = PAGE / 2 - 1;
+pub const RECENT_UPDATES: usize = PAGE / 2 - 1;
 
 /// Reads the end of a cluster's admission stream: enough for the active update and this many of the latest.
 pub async fn read_recent_admissions(
@@ -70,7 +70,7 @@ pub async fn read_recent_admissions(
 }
 
 /// The active update of a cluster, and its [`RECENT_UPDATES`].
-pub(crate) async fn recent_admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, ReadError> {
+pub async fn recent_admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, ReadError> {
     let events = read_recent_admissions(log, cluster, RECENT_UPDATES).await?;
     Ok(Admissions::fold(&events))
 }
@@ -86,13 +86,13 @@ pub async fn is_deleted(log: &dyn EventLog, update: UpdateId) -> Result<bool, Re
 
 /// Folds an update page by page with no size limit, so that a flood of commands in its stream cannot prevent a worker
 /// from bringing a node back.
-pub(super) async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<State, ReadError> {
+pub async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<State, ReadError> {
     let folded = fold_aggregate(log, update, seen).await?;
     Ok(folded.state().clone())
 }
 
 /// Like [`fold_update`], but returns the whole aggregate, including the spec.
-pub(super) async fn fold_aggregate(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<Update, ReadError> {
+pub async fn fold_aggregate(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<Update, ReadError> {
     let mut folded = Update::default();
     loop {
         let Page { events, is_last } = read_page(log, update, folded.state().last_revision(), seen).await?;
@@ -106,14 +106,14 @@ pub(super) async fn fold_aggregate(log: &dyn EventLog, update: UpdateId, seen: M
 }
 
 /// One page of an update's history.
-pub(super) struct Page {
+pub struct Page {
     pub events: Vec<Recorded>,
     /// Whether the page reaches the end of the stream.
     pub is_last: bool,
 }
 
 /// Reads the page after revision `last`, marking its events as first seen at `seen`.
-pub(super) async fn read_page(
+pub async fn read_page(
     log: &dyn EventLog,
     update: UpdateId,
     last: Option<Revision>,
@@ -142,7 +142,7 @@ pub async fn read_history(log: &dyn EventLog, update: UpdateId, seen: Moment) ->
 
 /// Reads an update from each node of the event store, without its leader. Returns the longest copy, and the nodes that
 /// responded.
-pub(crate) async fn read_longest_copy(
+pub async fn read_longest_copy(
     log: &dyn EventLog,
     clock: &dyn Clock,
     update: UpdateId,

@@ -4,18 +4,15 @@ use std::time::Duration;
 
 use crate::app::access::{Need, check};
 use crate::app::failure::Failure;
-use crate::cli::output::advice::{Denial, init_command};
+use crate::cli::output::advice::Denial;
 use crate::cli::output::print::note;
 use crate::cli::wire::credentials;
-use crate::codec::Admissions;
-use crate::codec::access::Method;
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, NEXT_STREAM};
 use crate::domain::reason::Code;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::event::Reason;
-use crate::ports::{EventLog, ReadError};
-use crate::worker::{lacks_lock, read_recent_admissions, restriction, restriction_if_readable};
+use crate::store::locks::restriction_if_readable;
+use crate::store::protection::Protection;
 
 /// The time limit of the check. It must not hold up its command.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,66 +68,21 @@ pub(crate) async fn access<'a>(
     Ok(Access::Denied(Denial { user, needs, supports_policies: log.supports_policies().await, method }))
 }
 
-/// Who can write this program's streams.
-pub(crate) enum Writers {
-    /// The event store has no users.
-    Anyone,
-    /// Every user can, for these configured clusters.
-    EveryUser(Vec<ClusterName>),
-    Operators(Method),
-}
-
-pub(crate) async fn writers(config: &Config, log: &EventStoreLog) -> Result<Writers, ReadError> {
-    if !log.has_users().await {
-        return Ok(Writers::Anyone);
-    }
-
-    let clusters = config.clusters.keys().cloned();
-    let Some(restriction) = restriction(log).await? else { return Ok(Writers::EveryUser(clusters.collect())) };
-    // An `init` that was interrupted has made no offer yet.
-    if restriction.uses_locks() && log.read_last(&NEXT_STREAM.into()).await?.is_none() {
-        return Ok(Writers::EveryUser(clusters.collect()));
-    }
-
-    let mut open = Vec::new();
-    for cluster in clusters {
-        let active = Admissions::fold(&read_recent_admissions(log, &cluster, 1).await?).active;
-        let has_open_update = match active {
-            Some(update) => lacks_lock(log, &update.stream()).await?,
-            None => false,
-        };
-        if has_open_update || !restriction.clusters.contains(&cluster) {
-            open.push(cluster);
-        }
-    }
-    Ok(if open.is_empty() { Writers::Operators(restriction.method) } else { Writers::EveryUser(open) })
-}
-
-/// Describes [`Writers::EveryUser`], and gives the admin's command that ends it.
-pub(crate) fn open_to_every_user(clusters: &[ClusterName], config: &Config) -> (String, String) {
-    let names: Vec<&str> = clusters.iter().map(ClusterName::as_str).collect();
-    let command = init_command(store_user(config).as_deref().unwrap_or("USER"), config);
-    let found = "write access is not restricted, so any database user may be able to control";
-    if names.is_empty() {
-        return (format!("{found} updates"), format!("{command} --config FILE"));
-    }
-    (format!("{found} the updates of {}", names.join(", ")), command)
-}
-
 /// Returns a warning with the fix if the configured user lacks a permission, or if that cannot be determined. Otherwise
 /// returns one if write access is not restricted.
 pub(crate) async fn warning(config: &Config, log: &EventStoreLog) -> Option<String> {
     if let Some(problem) = problem(config, log, |_| true).await {
         return Some(format!("warning: {}", problem.text()));
     }
-    unrestricted_warning(config, log).await
-}
 
-/// Returns a warning if write access is not restricted. `doctor` reports a failed read.
-pub(crate) async fn unrestricted_warning(config: &Config, log: &EventStoreLog) -> Option<String> {
-    let Ok(Writers::EveryUser(clusters)) = writers(config, log).await else { return None };
-    let (found, command) = open_to_every_user(&clusters, config);
-    Some(format!("warning: {found}; an admin must run once: {command}"))
+    // `doctor` reports a failed read.
+    for cluster in config.clusters.keys() {
+        let protection = Protection::read(log, cluster).await.ok()?;
+        if let Some(reason) = protection.refusal(cluster, config.store_terms(cluster)) {
+            return Some(format!("warning: no new update runs, because {}; {}", reason.found, reason.remedy));
+        }
+    }
+    None
 }
 
 /// Refuses a plan that `apply` could not run, and prints any lesser problem as a warning. A standing worker may have

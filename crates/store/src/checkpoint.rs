@@ -1,0 +1,71 @@
+//! The checkpoint: how far the index has been read, which requests still wait, and the names of the standing workers.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::codec::access::event_after;
+use crate::codec::{CHECKPOINT, CheckpointMoved};
+use crate::domain::ids::{CHECKPOINT_STREAM, Revision, StreamName};
+use crate::index;
+use crate::ports::{AppendError, EventLog, Expected, Position, ReadError};
+
+/// How many write conflicts an initialisation retries.
+const MAX_CONFLICTS: u32 = 5;
+
+/// The last event of the checkpoint's stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Checkpoint {
+    pub revision: Option<Revision>,
+    /// `None` until the event store is initialised.
+    pub record: Option<CheckpointMoved>,
+}
+
+pub fn stream() -> StreamName {
+    CHECKPOINT_STREAM.into()
+}
+
+impl Checkpoint {
+    pub async fn read(log: &dyn EventLog) -> Result<Self, ReadError> {
+        let Some(last) = log.read_last(&stream()).await? else { return Ok(Self::default()) };
+        let record = if last.event_type == CHECKPOINT { CheckpointMoved::deserialize(&last.data).ok() } else { None };
+        Ok(Self { revision: Some(last.revision), record })
+    }
+
+    /// Replaces this checkpoint, unless another process has done so.
+    pub async fn replace(&self, log: &dyn EventLog, record: &CheckpointMoved) -> Result<(), AppendError> {
+        let event = event_after(&stream(), self.revision, CHECKPOINT, json!(record));
+        log.append(&stream(), Expected::after(self.revision), vec![event]).await?;
+        Ok(())
+    }
+}
+
+pub async fn is_initialised(log: &dyn EventLog) -> Result<bool, ReadError> {
+    Ok(Checkpoint::read(log).await?.record.is_some())
+}
+
+/// Writes the first checkpoint, so that workers process only later requests. Returns whether there was none.
+pub async fn initialise(log: &dyn EventLog) -> Result<bool, AppendError> {
+    let mut conflicts = 0;
+    loop {
+        let checkpoint = Checkpoint::read(log).await?;
+        if checkpoint.record.is_some() {
+            return Ok(false);
+        }
+
+        let position = if log.has_users().await { None } else { log.end_of_log().await? };
+        let record = CheckpointMoved {
+            next_entry: index::end(log).await?.0,
+            ..CheckpointMoved::from(position.unwrap_or(Position::START))
+        };
+        match checkpoint.replace(log, &record).await {
+            Ok(()) => return Ok(true),
+            Err(AppendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Makes the stream keep only its last event. Returns whether it did not yet.
+pub async fn limit(log: &dyn EventLog) -> Result<bool, AppendError> {
+    log.set_max_count(&stream(), 1).await
+}

@@ -1,0 +1,90 @@
+//! Reads the heartbeats of the standing workers that the checkpoint names.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use jiff::Timestamp;
+use serde::Deserialize;
+
+use crate::checkpoint::Checkpoint;
+use crate::codec::{HEARTBEAT, WorkerHeartbeat, written_at};
+use crate::domain::ids::{ClusterName, Revision, WorkerName};
+use crate::lease::LEASE;
+use crate::ports::{EventLog, ReadError, StoredEvent};
+
+/// A worker that has been silent for this long no longer counts as a standing worker.
+const RETIRED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// A worker's last heartbeat.
+#[derive(Clone, Debug)]
+pub struct StandingWorker {
+    pub heartbeat: WorkerHeartbeat,
+    pub revision: Revision,
+    age: Duration,
+}
+
+impl StandingWorker {
+    pub fn serves(&self, cluster: &ClusterName) -> bool {
+        self.heartbeat.clusters.contains(cluster)
+    }
+
+    /// Whether it has not missed its lease, if its clock agrees with the reader's.
+    pub fn is_live(&self) -> bool {
+        self.age < LEASE
+    }
+}
+
+/// Decodes a stored heartbeat.
+pub fn heartbeat_of(stored: Option<&StoredEvent>) -> Option<WorkerHeartbeat> {
+    let stored = stored.filter(|stored| stored.event_type == HEARTBEAT)?;
+    WorkerHeartbeat::deserialize(&stored.data).ok()
+}
+
+/// The standing workers that have written a heartbeat in the last day.
+pub async fn standing_workers(log: &dyn EventLog, now: Timestamp) -> Result<Vec<StandingWorker>, ReadError> {
+    let checkpoint = Checkpoint::read(log).await?;
+    read_workers(log, &checkpoint.record.unwrap_or_default().workers, now).await
+}
+
+/// Those of the named workers that have written a heartbeat in the last day.
+pub async fn read_workers(
+    log: &dyn EventLog,
+    names: &[WorkerName],
+    now: Timestamp,
+) -> Result<Vec<StandingWorker>, ReadError> {
+    let workers = try_join_all(names.iter().map(|name| read_worker(log, name, now))).await?;
+    Ok(workers.into_iter().flatten().filter(|worker| worker.age < RETIRED_AFTER).collect())
+}
+
+async fn read_worker(
+    log: &dyn EventLog,
+    name: &WorkerName,
+    now: Timestamp,
+) -> Result<Option<StandingWorker>, ReadError> {
+    let last = match log.read_last(&name.stream()).await {
+        Ok(Some(last)) => last,
+        // A hard-deleted stream refuses reads.
+        Ok(None) | Err(ReadError::Refused { .. }) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+
+    let age = Duration::try_from(now.duration_since(written_at(&last))).unwrap_or_default();
+    let heartbeat = heartbeat_of(Some(&last)).filter(|heartbeat| heartbeat.worker == *name);
+    Ok(heartbeat.map(|heartbeat| StandingWorker { heartbeat, revision: last.revision, age }))
+}
+
+/// Whether a standing worker has served the cluster in the last day.
+pub async fn was_served(log: &dyn EventLog, cluster: &ClusterName, now: Timestamp) -> Result<bool, ReadError> {
+    Ok(standing_workers(log, now).await?.iter().any(|worker| worker.serves(cluster)))
+}
+
+/// Whether the cluster is known to have had no standing worker in the last day.
+pub async fn has_no_standing_worker(log: &dyn EventLog, cluster: &ClusterName, now: Timestamp) -> bool {
+    match was_served(log, cluster, now).await {
+        Ok(was_served) => !was_served,
+        Err(error) => {
+            tracing::debug!(%error, "cannot read the standing workers");
+            false
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The index of requests. An entry follows its request, so nothing in the index lapses. A second entry is harmless.
+
+use crate::codec::access::Listing;
+use crate::domain::ids::{ClusterName, INDEX_STREAM, Revision, StreamName, UpdateId};
+use crate::locks::append_after_last;
+use crate::ports::{AppendError, EventLog, ReadError, StoredEvent};
+
+/// The number of entries per read. They are small.
+pub const PAGE: u64 = 500;
+
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub revision: Revision,
+    pub update: UpdateId,
+    cluster: Option<ClusterName>,
+}
+
+impl Entry {
+    /// Whether the request may be for one of these clusters. Not every entry names its cluster.
+    pub fn may_be_for(&self, clusters: &[ClusterName]) -> bool {
+        self.cluster.as_ref().is_none_or(|cluster| clusters.contains(cluster))
+    }
+}
+
+/// The entries from some revision to the end of the index.
+pub struct Entries {
+    pub entries: Vec<Entry>,
+    /// The revision of the next entry.
+    pub next: Revision,
+}
+
+pub fn stream() -> StreamName {
+    INDEX_STREAM.into()
+}
+
+/// Adds a request, whatever its stream contains. `cluster` is `None` if the request is unreadable.
+pub async fn list(log: &dyn EventLog, update: UpdateId, cluster: Option<&ClusterName>) -> Result<(), AppendError> {
+    let listing = Listing { update, cluster: cluster.cloned() };
+    let entry = |last: Option<&StoredEvent>, revision| {
+        if last.and_then(Listing::decode).as_ref() == Some(&listing) {
+            return None;
+        }
+        Some(listing.encode(&stream(), revision))
+    };
+    append_after_last(log, &stream(), entry).await
+}
+
+/// The revision of the next entry.
+pub async fn end(log: &dyn EventLog) -> Result<Revision, ReadError> {
+    let last = log.read_last(&stream()).await?;
+    Ok(last.map_or(Revision(0), |last| last.revision.next()))
+}
+
+pub async fn read_from(log: &dyn EventLog, from: Revision) -> Result<Entries, ReadError> {
+    let mut read = Entries { entries: Vec::new(), next: from };
+    loop {
+        let page = log.read(&stream(), read.next, PAGE as usize).await?;
+        for event in &page {
+            read.next = event.revision.next();
+            if let Some(Listing { update, cluster }) = Listing::decode(event) {
+                read.entries.push(Entry { revision: event.revision, update, cluster });
+            }
+        }
+        if page.len() < PAGE as usize {
+            return Ok(read);
+        }
+    }
+}
+
+/// The last `count` entries, oldest first.
+pub async fn read_latest(log: &dyn EventLog, count: u64) -> Result<Entries, ReadError> {
+    let end = end(log).await?;
+    if end == Revision(0) {
+        return Ok(Entries { entries: Vec::new(), next: end });
+    }
+    read_from(log, Revision(end.0.saturating_sub(count))).await
+}
+
+/// Searches the index from its end, where a request usually is.
+pub async fn contains(log: &dyn EventLog, update: UpdateId) -> Result<bool, ReadError> {
+    let is_its_entry = |event: &StoredEvent| Listing::decode(event).is_some_and(|listing| listing.update == update);
+    let Some(last) = log.read_last(&stream()).await? else { return Ok(false) };
+    if is_its_entry(&last) {
+        return Ok(true);
+    }
+
+    let mut end = last.revision.0;
+    while end > 0 {
+        let start = end.saturating_sub(PAGE);
+        let page = log.read(&stream(), Revision(start), (end - start) as usize).await?;
+        if page.iter().any(is_its_entry) {
+            return Ok(true);
+        }
+        end = start;
+    }
+    Ok(false)
+}

@@ -1,0 +1,110 @@
+//! Finds the requests that may be waiting for a worker, as a worker would.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
+
+use crate::codec::CheckpointMoved;
+use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId};
+use crate::index;
+use crate::offer::offered;
+use crate::ports::{EventLog, Feed, Position, ReadError, StartFrom, StoredEvent};
+
+/// The time limit for reading `$all` from the checkpoint. Workers advance that, so there is usually little to read.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The maximum number of requests that are taken from `$all`. The newest are kept.
+const MAX_FROM_LOG: usize = 100;
+
+/// Requests that may be waiting, oldest first. Their streams tell whether they are.
+#[derive(Debug, Default)]
+pub struct Candidates {
+    pub requests: Vec<UpdateId>,
+    /// Why some may be missing.
+    pub interruption: Option<String>,
+}
+
+/// The requests that the checkpoint holds, or has not reached.
+pub async fn candidates(
+    log: &dyn EventLog,
+    checkpoint: &CheckpointMoved,
+    clusters: &[ClusterName],
+) -> Result<Candidates, ReadError> {
+    // An unlisted request is looked for first, because a worker may list it meanwhile.
+    let unlisted = if log.has_users().await {
+        Candidates { requests: Vec::from_iter(offered(log).await?), interruption: None }
+    } else {
+        requests_in_log(log, checkpoint.position()).await
+    };
+    let listed = index::read_from(log, Revision(checkpoint.next_entry)).await?.entries;
+
+    let mut requests = checkpoint.waiting.clone();
+    requests.extend(listed.iter().filter(|entry| entry.may_be_for(clusters)).map(|entry| entry.update));
+    requests.extend(unlisted.requests);
+
+    let mut seen = BTreeSet::new();
+    requests.retain(|update| seen.insert(*update));
+    Ok(Candidates { requests, interruption: unlisted.interruption })
+}
+
+/// Whether a worker that starts from this checkpoint processes a request.
+pub async fn is_found(log: &dyn EventLog, checkpoint: &CheckpointMoved, update: UpdateId) -> Result<bool, ReadError> {
+    let has_users = log.has_users().await;
+    let is_early = precedes(log, update, checkpoint.position()).await?;
+    if has_users && is_early {
+        return Ok(false);
+    }
+
+    let needs_no_entry = if has_users { offered(log).await? == Some(update) } else { !is_early };
+    if needs_no_entry || checkpoint.waiting.contains(&update) {
+        return Ok(true);
+    }
+    let listed = index::read_from(log, Revision(checkpoint.next_entry)).await?;
+    Ok(listed.entries.iter().any(|entry| entry.update == update))
+}
+
+/// The requests after a position of `$all` that have neither a lease holder nor an end.
+pub async fn requests_in_log(log: &dyn EventLog, after: Position) -> Candidates {
+    let mut requests = Vec::new();
+    let deadline = Instant::now() + SCAN_TIMEOUT;
+    let mut feed = log.subscribe(StartFrom::after(after), &[UPDATE_PREFIX]).await;
+    let interruption = loop {
+        match timeout_at(deadline, feed.recv()).await {
+            Ok(Some(Feed::Event(event))) => track_request(&mut requests, &event),
+            Ok(Some(Feed::Looked(_))) => {}
+            Ok(Some(Feed::CaughtUp)) => break None,
+            Ok(Some(Feed::Reconnecting(why))) => break Some(why),
+            Ok(None) => break Some("the subscription ended".to_owned()),
+            Err(_) => break Some(format!("reading the log timed out after {} s", SCAN_TIMEOUT.as_secs())),
+        }
+    };
+    Candidates { requests, interruption }
+}
+
+fn track_request(requests: &mut Vec<UpdateId>, event: &StoredEvent) {
+    let Some(update) = UpdateId::from_stream(&event.stream) else { return };
+
+    // Only the first event of a stream is a request.
+    if event.revision == Revision(0) {
+        requests.push(update);
+    }
+    if ["WorkerAssigned", "UpdateRejected", "UpdateCancelled", "UpdateSuperseded"].contains(&&*event.event_type) {
+        requests.retain(|request| *request != update);
+    }
+    if requests.len() > MAX_FROM_LOG {
+        requests.remove(0);
+    }
+}
+
+/// Whether a request precedes a position of `$all`.
+///
+/// With users, the checkpoint's position never moves. It is where an earlier release stopped reading `$all`, and the
+/// requests that it had passed stay ignored, although the index has them.
+pub async fn precedes(log: &dyn EventLog, update: UpdateId, position: Position) -> Result<bool, ReadError> {
+    if position == Position::START {
+        return Ok(false);
+    }
+    let first = log.read(&update.stream(), Revision(0), 1).await?;
+    Ok(first.first().and_then(|request| request.position).is_some_and(|requested_at| requested_at <= position))
+}

@@ -1,0 +1,109 @@
+//! `status` and `list` do not slow down as updates accumulate behind a request that waits.
+#![cfg(feature = "esdb")]
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout::cli::list::{self, ListArgs};
+use esdb_rollout::cli::status::{self, StatusArgs, StatusOutput};
+use esdb_rollout::cli::{Output, capture_output};
+use esdb_rollout::codec::access::event_after;
+use esdb_rollout::codec::encode_command;
+use esdb_rollout::config::Config;
+use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
+use esdb_rollout::event::UpdateRequested;
+use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::store::checkpoint::Checkpoint;
+use esdb_rollout::store::index;
+use esdb_rollout::store::locks::append_after_last;
+use esdb_rollout::store::protection::protect;
+use esdb_rollout::store::reads::read_all;
+use esdb_rollout::store::requests::submit;
+use esdb_rollout::worker::advance_checkpoint;
+use esdb_rollout_rig::tap::{Kind, Tap, tapped};
+use esdb_rollout_rig::users::OPERATOR;
+use esdb_rollout_rig::{Rig, quick_world, request};
+use serde_json::json;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+#[derive(Default)]
+struct Counted(AtomicUsize);
+
+#[async_trait]
+impl Tap for Counted {
+    async fn before(&self, _: Kind, _: &str) -> usize {
+        self.0.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+async fn make_request(rig: &Rig, update: UpdateId) {
+    let request = UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request("m6i.xlarge") };
+    let event = encode_command(&request.into(), update.0, json!({})).unwrap();
+    submit(&*rig.log, update, &"prod".into(), &[event]).await.unwrap();
+}
+
+/// Stores copies of the rig's update, with their entries and admissions.
+async fn add_copies(rig: &Rig, numbers: std::ops::Range<u128>) {
+    let prod = ClusterName::from("prod");
+    let admissions = prod.admission_stream();
+    let stored = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
+    let events =
+        stored.into_iter().map(|e| NewEvent { id: e.id, event_type: e.event_type, data: e.data, metadata: e.metadata });
+    let events = Vec::from_iter(events);
+
+    for number in numbers {
+        let update = UpdateId(Uuid::from_u128(number));
+        rig.log.append(&update.stream(), Expected::NoStream, events.clone()).await.unwrap();
+        index::list(&*rig.log, update, Some(&prod)).await.unwrap();
+        for event_type in ["UpdateAdmitted", "UpdateReleased"] {
+            let event =
+                |_: Option<&_>, last| Some(event_after(&admissions, last, event_type, json!({ "update": update })));
+            append_after_last(&*rig.log, &admissions, event).await.unwrap();
+        }
+    }
+    // As each `apply` does.
+    timeout(Duration::from_secs(120), advance_checkpoint(&rig.worker(0))).await.unwrap_err();
+}
+
+/// The numbers of reads of `status` and of `list`.
+async fn reads(rig: &Rig) -> [usize; 2] {
+    let counted = Arc::new(Counted::default());
+    let rig = tapped(rig, counted.clone());
+    let config = Config::default();
+
+    let args = StatusArgs { id: None, cluster: Some("prod".into()), output: StatusOutput::Table, exit_code: false };
+    status::execute(args, &config, None, &*rig.log, &*rig.clock).await.unwrap();
+    let of_status = counted.0.swap(0, Ordering::Relaxed);
+
+    let args = ListArgs { cluster: Some("prod".into()), limit: 20, output: Output::Table };
+    list::execute(args, &config, None, &*rig.log, &*rig.clock).await.unwrap();
+    [of_status, counted.0.load(Ordering::Relaxed)]
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_thousand_updates_cost_at_most_twice_the_reads_of_twenty() {
+    capture_output();
+    let rig = Rig::new(quick_world(90)).as_user(OPERATOR);
+    let terms = rig.worker(0).clusters[&"prod".into()].store_terms();
+    assert_eq!(protect(&*rig.log, &"prod".into(), terms, UpdateId(Uuid::max())).await, Ok(None));
+    make_request(&rig, rig.update).await;
+    let (worker, _stop) = rig.spawn(0);
+    rig.until_end(Duration::from_secs(3600)).await.assert_completed();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    worker.abort();
+
+    let waiting = UpdateId(Uuid::from_u128(0xdead_0000));
+    make_request(&rig, waiting).await;
+    add_copies(&rig, 1..20).await;
+    let with_twenty = reads(&rig).await;
+    add_copies(&rig, 20..1000).await;
+    let with_a_thousand = reads(&rig).await;
+
+    let checkpoint = Checkpoint::read(&*rig.log).await.unwrap();
+    assert_eq!(checkpoint.record.unwrap().waiting, [waiting]);
+    let is_bounded = with_twenty.iter().zip(with_a_thousand).all(|(few, many)| many <= 2 * few);
+    assert!(is_bounded, "{with_twenty:?} with 20 updates, and {with_a_thousand:?} with 1,000");
+}
