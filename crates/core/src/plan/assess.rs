@@ -18,7 +18,6 @@ use crate::domain::time::Moment;
 use crate::domain::verdict::MemberVerdict;
 use crate::domain::watch::Threshold;
 use crate::event::*;
-use crate::event::{Operation, Spec};
 use crate::lifecycle::observed::{Observed, Survey, SurveyedMember};
 
 /// The most unknown node names that are reported, because a rejection must fit into an event.
@@ -68,7 +67,7 @@ impl Assessment {
         })
     }
 
-    fn into_planning(self) -> Planning {
+    pub(crate) fn into_planning(self) -> Planning {
         if !self.reasons.is_empty() {
             return Planning::Refused(self.reasons);
         }
@@ -77,35 +76,6 @@ impl Assessment {
             Some(_) | None => Planning::Incomplete(self.missing),
         }
     }
-}
-
-/// Plans a stored request for any operation.
-pub(crate) fn plan_for(
-    spec: &ResolvedSpec,
-    request: &UpdateRequested,
-    survey: &Survey,
-    waivers: &[Waiver],
-    observed: &Observed<'_>,
-    since: Moment,
-    now: Moment,
-) -> Planning {
-    let assess = |spec: &ResolvedSpec, request| spec.assess(request, survey, waivers, observed, since, now);
-    if spec.operation().stops_the_instance() || request.plan_digest.is_none() {
-        return assess(spec, request).into_planning();
-    }
-
-    // Earlier releases gave a reboot, command or scavenge the digest of a restart, so that digest is accepted too.
-    let restart = Spec::new(Operation::Restart).into();
-    let as_restart = assess(&restart, request);
-    if as_restart.plan.is_some_and(|plan| request.plan_digest == Some(plan.digest)) {
-        return assess(spec, &UpdateRequested { plan_digest: None, ..request.clone() }).into_planning();
-    }
-
-    let is_of_another_operation = spec.check_digest(request).is_some();
-    if is_of_another_operation && !as_restart.missing.is_empty() && survey.reasons.is_empty() {
-        return Planning::Incomplete(as_restart.missing);
-    }
-    assess(spec, request).into_planning()
 }
 
 impl ResolvedSpec {

@@ -35,8 +35,8 @@ mod server;
 mod waiver;
 
 pub use crate::event::old_streams::foretold;
+pub(crate) use assess::check_again;
 pub use assess::{Assessment, ForetoldStep, Planning};
-pub(crate) use assess::{check_again, plan_for};
 pub(crate) use auto_scaling::LEAVING_REMEDY;
 pub(crate) use automation::managed_nodes;
 pub use automation::refusing_tool;

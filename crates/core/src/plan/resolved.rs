@@ -121,8 +121,7 @@ impl ResolvedSpec {
         reasons
     }
 
-    /// Refuses a new request whose digest belongs to another operation. The worker cannot apply this check, because
-    /// earlier releases stored the digest of a restart in requests for a reboot, command or scavenge.
+    /// Refuses a new request whose digest belongs to another operation. That needs no survey.
     pub fn check_digest(&self, request: &UpdateRequested) -> Option<Reason> {
         let requested = request.plan_digest.as_ref()?;
         if digest::may_be_of(requested, self.operation()) {

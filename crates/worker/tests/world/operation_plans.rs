@@ -349,6 +349,8 @@ async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
     for (n, other) in [(1, Operation::Restart), (2, Operation::Reboot), (3, Operation::Scavenge(throttled))] {
         assert_eq!(verdict(&run(&rig, n, &other, of_scavenge.clone()).await), "planDigestDiffers");
     }
+    let of_restart = json!({ "planDigest": digests[0] });
+    assert_eq!(verdict(&run(&rig, 5, &scavenge(), of_restart).await), "planDigestDiffers");
     assert_eq!(verdict(&run(&rig, 4, &scavenge(), of_scavenge).await), "completed");
 }
 
@@ -358,22 +360,6 @@ async fn the_digest_of_a_task_covers_the_nodes_that_it_skips() {
     let resumes = json!({ "resumes": [{ "node": "esdb-2", "done": true }] });
     let skipping = assess(&rig, &Spec::new(Operation::Reboot).into(), resumes).await.plan.unwrap().digest;
     assert_ne!(skipping, digest(&rig, &Operation::Reboot).await);
-}
-
-#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_cluster_has_changed() {
-    let rig = Rig::new(quick_world(466));
-    // The digest includes findings that apply only to a restart.
-    rig.world.with(|w| w.facts_mut().instances[REPLICA].details.placement_group = Some("near".into()));
-    let fields = |digest: Value| json!({ "nodes": ["esdb-4"], "planDigest": digest });
-    let old_digest =
-        assess(&rig, &Spec::new(Operation::Restart).into(), fields(Value::Null)).await.plan.unwrap().digest;
-
-    let _stop = spawn_worker(&rig);
-    assert_eq!(verdict(&run(&rig, 1, &scavenge(), fields(json!(old_digest))).await), "completed");
-
-    rig.world.with(|w| w.facts_mut().instances[REPLICA].details.placement_group = None);
-    assert_eq!(verdict(&run(&rig, 2, &scavenge(), fields(json!(old_digest))).await), "planDigestDiffers");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -39,7 +39,7 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
     };
 
     let since = inspection_start(state, request, observed, now);
-    match plan::plan_for(spec, request, survey, &state.waivers, observed, since, now) {
+    match spec.assess(request, survey, &state.waivers, observed, since, now).into_planning() {
         Planning::Ready(plan, cluster_id) => {
             // The request may already be accepted without a plan, because a store that loses its leader may keep only
             // the first event of an append.

@@ -1,14 +1,11 @@
 //! Tests of planning, and of the preflight checks that are repeated during an update.
 
-use esdb_rollout_core::domain::inspection::{Attributes, Unanswered};
 use esdb_rollout_core::domain::survey_details::SurveyDetails;
 use esdb_rollout_core::event::{CheckOutcome, Operation, Spec};
 use esdb_rollout_core::lifecycle::limits::{LASTING, SURVEY_TIMEOUT};
 use esdb_rollout_core::lifecycle::observed::{Survey, SurveyedMember};
 use esdb_rollout_core::lifecycle::steps::held_by_checks;
 use esdb_rollout_core::plan::{Assessment, ResolvedSpec};
-use esdb_rollout_core::ports::CallClass;
-use esdb_rollout_core::update::Inputs;
 
 use super::case::Case;
 use super::later::*;
@@ -166,7 +163,6 @@ fn a_repeated_check_delays_the_next_node_and_parks_only_if_it_keeps_failing() {
     assert_eq!(next(delayed_by("surveying"), timeout + 1, unanswered), "continue");
 }
 
-/// Earlier releases gave a task the digest of a restart, but never a resize.
 #[test]
 fn a_resize_is_rejected_with_the_digest_of_a_restart() {
     let with_digest_of = |spec: Spec| {
@@ -178,32 +174,6 @@ fn a_resize_is_rejected_with_the_digest_of_a_restart() {
         ("its own digest", with_digest_of(resize()), "UpdateAccepted, UpdatePlanned"),
         ("that of a restart", with_digest_of(Spec::new(Operation::Restart)), "UpdateRejected"),
     ]);
-}
-
-/// The digest of a restart depends on checks that the task itself does not need.
-#[test]
-fn a_task_with_the_digest_of_a_restart_waits_for_the_checks_of_a_restart() {
-    let with_stop_protection = |stop_protected| {
-        let attributes = Attributes { stop_protected, shutdown_behavior: Ok("stop".into()) };
-        let mut later = requested().later(1).surveyed();
-        later.survey.as_mut().unwrap().inspection.attributes.insert(id(0), attributes);
-        later
-    };
-    let protected = with_stop_protection(Ok(true));
-    let throttled = with_stop_protection(Err(Unanswered { class: CallClass::Retry, why: "throttled".into() }));
-    let digest = protected.assess_its_survey(Spec::new(Operation::Restart)).plan.unwrap().digest;
-
-    let mut case = Case::planned();
-    case.request(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot", "planDigest": digest }));
-    case.scenario.events.truncate(2);
-
-    for (later, expected) in [(throttled, "wait surveying"), (protected, "UpdateAccepted, UpdatePlanned")] {
-        let decision = case.with_inputs(|update, inputs| {
-            let observed = Observed { survey: later.survey.as_ref(), ..inputs.observed.clone() };
-            update.decide(&Inputs::new(observed, inputs.signals), NOW).decision
-        });
-        assert_eq!(step_outline(&decision), expected);
-    }
 }
 
 #[test]
