@@ -322,12 +322,18 @@ async fn run_worker(
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
     let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
 
+    let lacking_consent = async {
+        let write = guard.check(config).await;
+        // Any other worker exits by itself, and names `init`.
+        let would_write = args.from_beginning || guard.has_users().await;
+        if would_write { write } else { None }
+    };
     tokio::spawn(service::report_ready(worker.log.clone()));
     let ended = tokio::select! {
         biased;
         ended = worker::execute(args, worker, commands) => ended,
-        // Otherwise the worker exits by itself, and names `init`. After a usage error, systemd does not restart it.
-        Some(write) = guard.check(config).map(|write| if args.from_beginning { write } else { None }) => {
+        // After a usage error, systemd does not restart the worker.
+        Some(write) = lacking_consent => {
             let refusal = Failure::usage(format!("nothing was written, because {}", write.consequences()));
             Err(refusal.with_remedy(format!("to allow it, {}", write.key(config))))
         }

@@ -15,6 +15,7 @@ use crate::cli::named::{Selection, superseded};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::exit::Exit;
+use crate::store::locks::restriction_if_readable;
 use crate::views::plain;
 use crate::worker::Worker;
 
@@ -95,9 +96,13 @@ async fn read_to_continue(
     repeated: Option<&Submission>,
 ) -> Result<Tracked, Failure> {
     let log = &*worker.log;
-    let tracked = read_if_any_even_without_leader(log, &*worker.clock, update).await?;
+    // The second read finds an outage meanwhile, which the check would otherwise wait for again.
+    let (tracked, leaders_response) =
+        tokio::join!(read_if_any_even_without_leader(log, &*worker.clock, update), restriction_if_readable(log));
+    let tracked = tracked?;
 
     let checking = async {
+        leaders_response?;
         if let Some(submission) = repeated {
             list_if_repeated(&tracked, submission, log, &*worker.clock).await?;
         }

@@ -23,6 +23,10 @@ pub struct AccessTruth {
 }
 
 impl AccessTruth {
+    pub fn is_open(&self) -> bool {
+        self.has_users && !self.is_restricted
+    }
+
     /// Whether a stream's request is the intruder's or another cluster's, so that the other rules do not apply to it.
     pub fn is_foreign(&self, stream: &str) -> bool {
         stream == format!("clusterUpdate-{INTRUDERS_UPDATE}") || self.offered.iter().any(|offered| offered == stream)

@@ -24,7 +24,7 @@ impl Checker {
 
         let history = self.histories.get(&update).cloned().unwrap_or_default();
         self.check_final_types(w, update, &history);
-        if calm {
+        if calm && !self.access.is_open() {
             self.check_calm_update(w, &history);
         }
     }

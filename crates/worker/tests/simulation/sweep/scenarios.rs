@@ -193,6 +193,10 @@ impl Setup {
             s.cued.push(after_second_node(240, Act::Command(Command::Cancel)));
         }
 
+        if self.open {
+            s.is_restricted = true;
+            s.is_open = true;
+        }
         if self.restricted {
             s.is_restricted = true;
             s.acts.insert(0, (Duration::ZERO, Act::IntruderBeats));

@@ -113,8 +113,10 @@ pub struct Setup {
     pub unconfirmed: bool,
     /// Whether an operator stops all instances at the crash, and starts them again later.
     pub stopped: bool,
-    /// Whether the event store uses locks, an intruder tries to take part, and another client uses the offer.
+    /// Whether the first write restricts the event store, an intruder tries to take part, and another client uses the offer.
     pub restricted: bool,
+    /// Whether the event store has users, and stays open.
+    pub open: bool,
     /// Whether the second node is terminated after its stop, EC2 forgets it at once, and an operator cancels.
     pub forgotten: bool,
 }
@@ -200,6 +202,7 @@ impl Setup {
             unconfirmed,
             stopped,
             restricted,
+            open,
             forgotten,
         } = *self;
 
@@ -232,6 +235,7 @@ impl Setup {
             (unconfirmed, "+unconfirmed"),
             (stopped, "+stopped"),
             (restricted, "+restricted"),
+            (open, "+open"),
             (forgotten, "+forgotten"),
         ];
 
@@ -395,6 +399,7 @@ fn rare_setups() -> Vec<Setup> {
         Setup { operation: Operation::NoRestart, ..resize },
         Setup { restricted: true, probe: true, ..resize },
         Setup { restricted: true, apply, ..resize },
+        Setup { open: true, ..resize },
         Setup { forgotten: true, ..resize },
         Setup { forgotten: true, operation: Operation::Upgrade, apply, ..resize },
         Setup { replacing: true, operation: Operation::Upgrade, ..resize },
