@@ -1,7 +1,7 @@
 # A minimal image: the static esdb-rollout binary, the CA certificates for calls to AWS, and an empty /tmp.
 #
 # Dependencies are built in a separate layer, which is rebuilt only when a manifest or Cargo.lock changes.
-FROM rust:1.95.0-alpine3.22 AS manifests
+FROM rust:1.100.1-alpine AS manifests
 WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates
@@ -10,7 +10,7 @@ RUN find crates -type f ! -name Cargo.toml -exec rm {} + && \
     for crate in . crates/*; do mkdir -p "$crate/src" && : > "$crate/src/lib.rs"; done && \
     echo 'fn main() {}' > src/main.rs
 
-FROM rust:1.95.0-alpine3.22 AS build
+FROM rust:1.100.1-alpine AS build
 # rust:alpine links musl statically, and ring's C code needs the musl headers. Alpine keeps no old package versions to pin.
 # hadolint ignore=DL3018
 RUN apk add --no-cache build-base ca-certificates-bundle

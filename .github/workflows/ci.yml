@@ -21,7 +21,11 @@ jobs:
         with:
           persist-credentials: false
       # The runner's own toolchain may be older than `rust-version`.
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
+      - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
+        with:
+          node-version: 26
+          package-manager-cache: false
       - run: .ci/run
 
   image:

@@ -89,7 +89,7 @@ jobs:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
       - run: cargo build --locked --profile dist --package esdb-rollout
       - run: target/dist/esdb-rollout rehearse
       - run: mv target/dist/esdb-rollout "$ARCH-apple-darwin"
