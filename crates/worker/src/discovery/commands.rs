@@ -194,6 +194,11 @@ impl PendingCommand {
         if self.seen < Some(self.at) {
             let why = "the command is not in its stream; the stream may have been deleted".into();
             let may_appear = self.grace_period.is_running(worker.clock.now());
+            // Earlier releases listed an ID before its request, which need not follow.
+            if !may_appear && matches!(self.origin, Origin::Index { .. }) {
+                tracing::debug!(%update, "passing an entry whose stream is empty");
+                return Ok(CommandProgress::Settled);
+            }
             return Err(if may_appear { StoreFailure::Transient(why) } else { StoreFailure::Permanent(why) });
         }
 

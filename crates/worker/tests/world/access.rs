@@ -94,7 +94,7 @@ fn stalling(rig: &Rig, before_append: usize) -> Rig {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_first_write_that_sleeps_at_any_append_drops_no_other_writers_cluster() {
-    for appends in 0.. {
+    for appends in 0..=usize::MAX {
         let (rig, application) = unused().await;
         let started = rig.clock.now();
         let sleeper = stalling(&rig, appends);
@@ -166,7 +166,7 @@ async fn an_open_event_store_admits_an_update_only_with_the_key_and_finishes_it_
 
     let (worker, _stop) = rig.spawn(0);
     make_request(&rig, request("m6i.xlarge")).await.unwrap();
-    rig.until_end(MINUTE).await.assert_verdict("storeOpen");
+    assert_eq!(rig.until_end(MINUTE).await.expect_rejected().reasons[0].code, "storeOpen");
     worker.abort();
 
     let allowed = with_update(&rig, 1);
