@@ -96,7 +96,7 @@ impl Application {
 
     async fn write(self: Arc<Self>) {
         let mut client = None;
-        for revision in 0_u64.. {
+        for revision in 0..=u64::MAX {
             // With a fixed ID and an exact revision, the server stores a repeated write only once.
             let id = Uuid::new_v5(&self.id, &revision.to_be_bytes());
             let started = elapsed();

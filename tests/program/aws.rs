@@ -10,7 +10,7 @@ use rcgen::{CertifiedKey, KeyPair, generate_simple_self_signed};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ServerConfig;
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
 use crate::fixture::process::{Invocation, Outcome, assert_outcome};
@@ -236,7 +236,7 @@ fn no_node_is_stopped_with_the_last_credentials_of_a_session() {
 
 /// Serves the simulator's EC2 over TLS with this certificate, and returns the URL.
 fn ec2_with_tls(fixture: &Fixture, certified: CertifiedKey<KeyPair>) -> String {
-    let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let tls = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
     let acceptor = TlsAcceptor::from(Arc::new(tls.with_single_cert(vec![certified.cert.into()], key.into()).unwrap()));

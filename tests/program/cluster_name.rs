@@ -11,7 +11,7 @@ use esdb_rollout::ports::{ClusterAdmin, NodeError};
 use esdb_rollout::sim::wire::Certificates;
 use esdb_rollout::sim::world::Shape;
 use esdb_rollout::sim::world::Spelling::{AbsoluteName, Name, Private};
-use tokio_rustls::rustls::crypto::ring;
+use tokio_rustls::rustls::crypto::aws_lc_rs;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
@@ -183,7 +183,7 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
 async fn a_password_is_sent_only_to_a_verified_node() {
     let certified = rcgen::generate_simple_self_signed([WILDCARD.to_owned()]).unwrap();
     let key = PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der());
-    let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let tls = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let tls = Arc::new(tls.with_single_cert(vec![certified.cert.der().clone()], key.into()).unwrap());
 

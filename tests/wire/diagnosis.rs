@@ -238,7 +238,7 @@ struct Application(Arc<Mutex<Vec<jiff::Timestamp>>>);
 impl Application {
     async fn run(self, rig: Rig) {
         let stream = StreamName::from("orders-1");
-        for number in 0_u64.. {
+        for number in 0..=u64::MAX {
             let data = json!({ "number": number });
             let event = NewEvent {
                 id: Uuid::from_u128(0xace_0000 + u128::from(number)),

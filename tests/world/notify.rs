@@ -167,7 +167,7 @@ struct FailsAtFirst {
 #[async_trait]
 impl Receiver for FailsAtFirst {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
-        if self.failures_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
+        if self.failures_left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok() {
             return Err(NotTaken::Later { found: "503".into(), after: None });
         }
 

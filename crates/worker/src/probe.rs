@@ -295,7 +295,7 @@ impl Client {
 
         let mut ticks = interval(WRITE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for number in 0_u64.. {
+        for number in 0..=u64::MAX {
             ticks.tick().await;
             if self.is_rate_reduced.load(Ordering::Relaxed) {
                 sleep(REDUCED_WRITE_INTERVAL).await;

@@ -318,7 +318,7 @@ impl Sources<'_> {
                 && let Some(headline) = status.headline
             {
                 let _shown = ShownWait::new(&format!("{headline}; waiting for the event store"));
-                return std::future::pending().await;
+                std::future::pending::<()>().await;
             }
         }
         std::future::pending().await

@@ -27,7 +27,7 @@ async fn supersede(old: &Rig, request: UpdateRequested) -> Rig {
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_incident_of_a_suspended_group_is_resolved_with_its_resumption_despite_a_crash() {
     // Each run crashes the worker one step later.
-    for at in 0.. {
+    for at in 0..=usize::MAX {
         let rig = Rig::new(quick_world(3));
         let mailbox = Mailbox::default();
         let crash = CrashPoint::new(Some(at));

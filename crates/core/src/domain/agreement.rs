@@ -161,7 +161,7 @@ mod tests {
         for (n, (state, epoch)) in (1..).zip(responses) {
             let own = MemberEntry { is_read_only_replica: n == 4, ..entry(n, *state, *epoch, 0, 1) };
             let old_leader = entry(2, Leader, 3, 0, 1);
-            let others = Some(old_leader).filter(|_| n != 2);
+            let others = if n == 2 { None } else { Some(old_leader) };
             let view = View { server: own.address.clone(), members: std::iter::once(own).chain(others).collect() };
             watch.absorb(&name(n), now, Answer::View { view, live: Some(true) });
         }

@@ -89,7 +89,7 @@ impl FleetWrapper for SuspendedAfterTheIntent {
 /// Tries each moment between the intent and its call at which the worker can notice a suspend, also during the audit.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stop_intent_from_before_a_suspend_is_never_executed() {
-    for readings_before in 0.. {
+    for readings_before in 0..=usize::MAX {
         let rig = Rig::new(quick_world(96));
         let machine = Arc::new(SuspendedAfterTheIntent {
             rig: rig.share(),

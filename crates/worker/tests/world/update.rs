@@ -337,7 +337,7 @@ impl Tap for Behind {
         if !stream.starts_with("clusterUpdate-") {
             return false;
         }
-        self.empty_reads_left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
+        self.empty_reads_left.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1)).is_ok()
     }
 }
 

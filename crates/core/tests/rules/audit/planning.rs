@@ -9,7 +9,7 @@ use esdb_rollout_core::plan::{Assessment, ResolvedSpec};
 
 use super::case::Case;
 use super::later::*;
-use super::steps::{delayed, step_outline};
+use super::steps::delayed;
 use super::*;
 
 /// A request that has a worker, and no plan yet.

@@ -263,7 +263,7 @@ impl Tap for StopsDuringCall {
 /// Tries each call from the worker's start to its request for the lease.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stopping_worker_acquires_no_lease() {
-    for call in 0.. {
+    for call in 0..=usize::MAX {
         let rig = Rig::new(quick_world(22));
         let tap = Arc::new(StopsDuringCall {
             call,
