@@ -28,13 +28,17 @@ async fn secure() -> (Cluster, String) {
     hardened(Hardening::default()).await
 }
 
-async fn hardened(hardening: Hardening) -> (Cluster, String) {
+pub(crate) async fn install_tls_provider() {
     // tonic needs a process-wide rustls provider. The first client of the `eventstore` crate installs one, and every
     // client of the other tests would panic if it found one there.
     drop(eventstore::Client::new("esdb://127.0.0.1:1?tls=false".parse().unwrap()).unwrap());
     while tokio_rustls::rustls::crypto::CryptoProvider::get_default().is_none() {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
+}
+
+async fn hardened(hardening: Hardening) -> (Cluster, String) {
+    install_tls_provider().await;
     let names = |_| vec!["127.0.0.1".to_owned()];
     let (cluster, ca) = Cluster::start_hardened(config("23.10.5.0"), names, hardening).await;
     cluster.until("a leader", |w| w.leader().is_some()).await;
@@ -63,7 +67,7 @@ fn request<T>(caller: &str, message: T) -> Request<T> {
     request
 }
 
-async fn channel(cluster: &Cluster, ca: &str, n: usize) -> Channel {
+pub(crate) async fn channel(cluster: &Cluster, ca: &str, n: usize) -> Channel {
     let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca));
     let channel = Channel::from_shared(cluster.https(n, "")).expect("an address").tls_config(tls).expect("TLS");
     channel.connect().await.expect("a connection")

@@ -3,6 +3,7 @@
 #![cfg(feature = "esdb")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "any unexpected variant fails the test")]
 
+mod access;
 mod batch;
 mod docs;
 mod http;
