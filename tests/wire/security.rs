@@ -18,7 +18,7 @@ use esdb_rollout::sim::wire::proto::streams::*;
 use futures::stream;
 use serde_json::{Map, Value, json};
 use tonic::transport::{Certificate, Channel, ClientTlsConfig};
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
 use crate::support::recorded::{GRPC_SECURE, HTTP_SECURE, Recording, without_its_id};
@@ -515,6 +515,71 @@ async fn permissions_match_the_recording_on_default_and_hardened_servers() {
         assert_eq!(replayed, 108, "{options}");
         cluster.wire.shutdown().await;
     }
+}
+
+/// Follows `docs/how-to/database-user.md`. The responses are not recorded, and follow the server's source.
+#[tokio::test]
+async fn admins_manage_users_and_users_read_their_own_account() {
+    const ADMIN: (&str, &str) = ("admin", "changeit");
+    const OPS: (&str, &str) = ("ops", "changeit");
+    const ADA: (&str, &str) = ("ada", "Ad4-secret");
+
+    let (cluster, ca) = secure().await;
+    let http = client(&ca);
+    let at_leader = |path: &str| cluster.https(cluster.leader(), path);
+    let at_follower = |path: &str| cluster.https(cluster.follower(), path);
+    let send = async |(user, password): (&str, &str), request: reqwest::RequestBuilder| {
+        request.basic_auth(user, Some(password)).send().await.expect("a response")
+    };
+    let create = |password: &str| {
+        let user = json!({"LoginName": "ada", "FullName": "Ada", "Groups": ["$ops"], "Password": password});
+        http.post(at_leader("/users/")).json(&user)
+    };
+    let change_groups = |path: &str| http.put(at_leader(path)).json(&json!({"FullName": "Ada", "Groups": ["team"]}));
+    let operate = || http.get(at_follower("/info/options"));
+
+    // Only an admin creates a user. A repetition succeeds if it has the same password.
+    assert_eq!(send(OPS, create(ADA.1)).await.status(), 401);
+    assert_eq!(send(ADMIN, create(ADA.1)).await.status(), 201);
+    assert_eq!(send(ADMIN, create(ADA.1)).await.status(), 201);
+    assert_eq!(send(ADMIN, create("another")).await.status(), 409);
+    assert_eq!(send(ADA, operate()).await.status(), 200);
+
+    // Only an admin changes the groups, and the new ones replace the old ones.
+    assert_eq!(send(ADA, change_groups("/users/ada")).await.status(), 401);
+    assert_eq!(send(ADMIN, change_groups("/users/nobody")).await.status(), 404);
+    assert_eq!(send(ADMIN, change_groups("/users/ada")).await.status(), 200);
+    assert_eq!(send(ADA, operate()).await.status(), 401);
+
+    // Only an admin reads an account by its name.
+    for (caller, path) in [(ADMIN, "/users/ada"), (ADA, "/users/$current")] {
+        let account: Value = send(caller, http.get(at_follower(path))).await.json().await.expect("an account");
+        assert_eq!(account["data"], json!({"loginName": "ada", "groups": ["team"], "disabled": false}), "{path}");
+    }
+    assert_eq!(send(ADA, http.get(at_follower("/users/ada"))).await.status(), 401);
+    cluster.wire.shutdown().await;
+}
+
+/// An earlier response would reset the HTTP/2 stream, and a client may report that instead of the denial.
+#[tokio::test]
+async fn an_append_is_denied_only_after_its_request_has_ended() {
+    let (cluster, ca) = secure().await;
+    let mut streams = StreamsClient::new(channel(&cluster, &ca, cluster.leader()).await);
+
+    for (caller, code) in [("worker", Code::PermissionDenied), ("wrong password", Code::Unauthenticated)] {
+        let (sender, messages) = futures::channel::mpsc::unbounded();
+        for message in append_messages("$system-of-a-test", "t", "{}") {
+            sender.unbounded_send(message).expect("an open channel");
+        }
+
+        let mut call = std::pin::pin!(streams.append(request(caller, messages)));
+        let early = tokio::time::timeout(Duration::from_millis(250), &mut call).await;
+        assert!(early.is_err(), "{caller}: {early:?}");
+
+        drop(sender);
+        assert_eq!(call.await.expect_err("a denial").code(), code, "{caller}");
+    }
+    cluster.wire.shutdown().await;
 }
 
 /// A batch append to a stream without write permission gets an error response, and the call continues.

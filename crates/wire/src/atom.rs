@@ -23,7 +23,7 @@ use super::node::{MAX_APPEND_SIZE, Node};
 use esdb_rollout_sim::model::{ExpectedRevision, NotHandled, ProposedEvent, Write, WriteOutcome};
 
 /// The characters that `Uri.EscapeDataString` escapes.
-const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+pub(super) const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// The event type of stream metadata.
 const METADATA: &str = "$metadata";
 const TEXT: &str = "text/plain; charset=utf-8";

@@ -36,7 +36,8 @@ async fn query(State(world): State<SimWorld>, headers: HeaderMap, RawForm(form):
     });
 
     let document = format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{body}");
-    (status, [(CONTENT_TYPE, "text/xml;charset=UTF-8")], document).into_response()
+    let id_header = [("x-amzn-requestid", request.to_string())];
+    (status, [(CONTENT_TYPE, "text/xml;charset=UTF-8")], id_header, document).into_response()
 }
 
 fn respond(world: &mut World, parameters: &Parameters, request: Uuid, region: Option<&str>) -> (StatusCode, String) {

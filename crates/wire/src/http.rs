@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::headers::{build_response, is_grpc, not_found, other_method};
 use super::node::{Node, Version};
-use super::{atom, scavenge};
+use super::{accounts, atom, scavenge};
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState};
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::license::License;
@@ -43,7 +43,7 @@ pub(super) fn router(node: Node) -> Router {
         .route("/stats", get(statistics).fallback(allow(GET)))
         .route("/stats/replication", get(replication).fallback(allow("GET, GET, OPTIONS")))
         .route("/subscriptions", get(subscriptions).fallback(allow(GET)))
-        .route("/users/:login", get(user).fallback(allow(GET)))
+        .merge(accounts::router())
         .route("/admin/node/priority/:priority", post(priority).fallback(allow(POST)))
         .route("/admin/node/resign", post(resign).fallback(allow(POST)))
         .merge(scavenge::router())
@@ -72,21 +72,6 @@ async fn subscriptions(State(node): State<Node>) -> Response {
 fn subscription_group(name: &str, connections: u32) -> serde_json::Value {
     let (stream, group) = name.rsplit_once("::").unwrap_or_default();
     serde_json::json!({ "eventStreamId": stream, "groupName": group, "connectionCount": connections })
-}
-
-/// Returns a user's details. Only admins can call this.
-async fn user(State(node): State<Node>, Path(login): Path<String>) -> Response {
-    let user = node.security.as_ref().and_then(|security| security.users.iter().find(|user| user.name == login));
-    match user {
-        Some(user) => {
-            let data = serde_json::json!({ "loginName": user.name, "groups": user.groups, "disabled": false });
-            json(&node.version, GET, None, &serde_json::json!({ "data": data, "success": true, "error": "Success" }))
-        }
-        None => {
-            let body = serde_json::json!({ "data": null, "success": false, "error": "NotFound" }).to_string();
-            build_response(&node.version, StatusCode::NOT_FOUND, Some(GET), Some(JSON), body)
-        }
-    }
 }
 
 async fn server_name(mut response: Response) -> Response {

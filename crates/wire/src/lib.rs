@@ -1,6 +1,7 @@
 //! Serves the simulated cluster and the EC2 Query API on loopback. Each node has its own port for gRPC and HTTP, and
 //! works with the official clients.
 
+mod accounts;
 mod admin;
 mod atom;
 mod auto_scaling;
@@ -34,9 +35,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::http::StatusCode;
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -44,6 +47,7 @@ use tokio::task::JoinSet;
 pub use self::security::{ADMINS, Hardening, OPS, Security, User};
 pub use self::tls::Certificates;
 
+use self::accounts::Accounts;
 use self::listener::{NodeListener, RoundTrip, shutdown_requested};
 use self::node::{Node, Version};
 use esdb_rollout_core::domain::ids::Address;
@@ -52,6 +56,8 @@ use esdb_rollout_sim::world::SimWorld;
 
 /// The maximum size of a message to the Streams service, in bytes.
 const MAX_MESSAGE_SIZE: usize = 16 * 1024 * 1024;
+/// The maximum size of a request that is buffered, in bytes. It exceeds every limit of the handlers.
+const MAX_REQUEST_SIZE: usize = 4 * MAX_MESSAGE_SIZE;
 /// The delay before retrying a port that was in use.
 const BIND_RETRY: Duration = Duration::from_millis(200);
 
@@ -132,6 +138,7 @@ pub async fn serve_with(
 /// An address is in use, a host name does not resolve, or a node has no certificate.
 pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Result<WireCluster> {
     let Options { security, atom_pub } = options.into();
+    let accounts = security.as_ref().map(Accounts::of).unwrap_or_default();
     let security = security.map(Arc::new);
     let (stop, stopped) = watch::channel(false);
     let round_trip = watch::Sender::new(Duration::ZERO);
@@ -157,6 +164,7 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
             n,
             version,
             security: security.clone(),
+            accounts: accounts.clone(),
             atom_pub,
             #[cfg(feature = "projections")]
             projections: projections.clone(),
@@ -282,7 +290,26 @@ fn router(node: Node) -> Router {
             ServerFeaturesServer::new(node.clone()),
         )
         .layer(axum::middleware::from_fn_with_state(node.clone(), users::guard))
+        .layer(axum::middleware::from_fn(receive_whole_request))
         .layer(axum::middleware::from_fn_with_state(node, drop_response_after_exit))
+}
+
+/// Receives an HTTP request or a gRPC append completely before it is handled. Responding to an unfinished request resets
+/// its HTTP/2 stream, and a client may report that instead of the response.
+async fn receive_whole_request(request: Request, next: Next) -> Response {
+    // In other gRPC calls, such as `BatchAppend`, the client may wait for a response before it ends its request.
+    let is_grpc_append = request.uri().path() == "/event_store.client.streams.Streams/Append";
+    if headers::is_grpc(request.headers()) && !is_grpc_append {
+        return next.run(request).await;
+    }
+
+    let (head, body) = request.into_parts();
+    match axum::body::to_bytes(body, MAX_REQUEST_SIZE).await {
+        Ok(bytes) => next.run(Request::from_parts(head, Body::from(bytes))).await,
+        Err(error) => {
+            (StatusCode::BAD_REQUEST, format!("the simulated cluster cannot read the request: {error}")).into_response()
+        }
+    }
 }
 
 /// Withholds the response if the process exited during the request, so that the client sees only the connection reset.

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 use tokio_rustls::TlsAcceptor;
 use tonic::metadata::MetadataMap;
 
+use super::accounts::Accounts;
 use super::security::Security;
 use esdb_rollout_sim::model::NodeIx;
 #[cfg(feature = "projections")]
@@ -24,6 +25,7 @@ pub(super) struct Node {
     pub(super) n: NodeIx,
     pub(super) version: Version,
     pub(super) security: Option<Arc<Security>>,
+    pub(super) accounts: Accounts,
     pub(super) atom_pub: bool,
     #[cfg(feature = "projections")]
     pub(super) projections: Shared,

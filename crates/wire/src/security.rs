@@ -68,7 +68,7 @@ pub struct Hardening {
 }
 
 impl Security {
-    /// Creates a configuration with one certificate per node and these users.
+    /// Creates a configuration with one certificate per node and these initial users.
     pub fn new(certificates: Certificates, users: Vec<User>) -> Security {
         let users = users.into_iter().map(Arc::new).collect();
         Security { certificates, users, hardening: Hardening::default(), policies_by_default: false }

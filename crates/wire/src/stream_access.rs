@@ -14,7 +14,7 @@ use esdb_rollout_sim::model::{Direction, ReadOutcome, StreamStart};
 /// The role that includes every user. It excludes anonymous callers, because `AllowAnonymousStreamAccess` is off.
 const EVERYBODY: &str = "$all";
 
-/// The keys that every stream policy must have.
+/// The keys that an ACL may have, and that every stream policy must have.
 const KEYS: [&str; 5] = ["$r", "$w", "$d", "$mr", "$mw"];
 
 /// How many events are searched for the latest valid settings or policy.
@@ -104,21 +104,51 @@ impl Mechanism {
 /// An event of a settings, policy or metadata stream.
 struct Event {
     event_type: String,
-    /// `Null` if the data is not JSON. The server ignores the event's content type.
+    /// Whether the content type is JSON. The server requires that only of metadata.
+    is_json: bool,
+    /// `Null` if the data is not JSON.
     data: Value,
 }
 
+impl Event {
+    /// Returns whether the server accepts this event as a stream's metadata. One invalid field voids all the others.
+    fn is_valid_metadata(&self) -> bool {
+        let Some(fields) = self.data.as_object() else { return false };
+        self.is_json && fields.iter().all(|(key, value)| is_valid_metadata_field(key, value))
+    }
+}
+
+fn is_valid_metadata_field(key: &str, value: &Value) -> bool {
+    match key {
+        "$maxCount" | "$maxAge" | "$tb" | "$cacheControl" => value.is_i64(),
+        "$tmp" => value.is_boolean(),
+        "$acl" => Acl::deserialize(value).is_ok_and(|acl| acl.keys().all(|key| KEYS.contains(&key.as_str()))),
+        _ => true,
+    }
+}
+
+/// Returns the roles that have the permission `key` in an ACL.
+fn roles_in(acl: &Value, key: &str) -> Option<Roles> {
+    let mut acl = Acl::deserialize(acl).ok()?;
+    acl.remove(key)
+}
+
 impl Node {
-    /// Returns whether a user who is not an admin has this permission, according to this node's copy of the log.
+    /// Returns whether a user has this permission, according to this node's copy of the log.
     pub(super) fn allows(&self, user: &User, permission: Permission, stream: &str) -> bool {
         // Access to a metadata stream is governed by the metadata permissions of the stream that it describes.
+        // Not even an admin can delete one.
         let (stream, key) = match (stream.strip_prefix("$$"), permission) {
             (Some(subject), Permission::Read) => (subject, "$mr"),
-            (Some(subject), Permission::Write | Permission::Delete) => (subject, "$mw"),
+            (Some(subject), Permission::Write) => (subject, "$mw"),
+            (Some(_), Permission::Delete) => return false,
             (None, Permission::Read) => (stream, "$r"),
             (None, Permission::Write) => (stream, "$w"),
             (None, Permission::Delete) => (stream, "$d"),
         };
+        if user.is_admin() {
+            return true;
+        }
 
         match self.mechanism() {
             Mechanism::Acls => self.acls_allow(user, stream, key),
@@ -152,9 +182,7 @@ impl Node {
     fn acls_allow(&self, user: &User, stream: &str, key: &str) -> bool {
         let is_system = stream.starts_with('$');
         let default_field = if is_system { "$systemStreamAcl" } else { "$userStreamAcl" };
-        let roles = self
-            .acl_roles(&format!("$${stream}"), "$acl", key)
-            .or_else(|| self.acl_roles("$settings", default_field, key));
+        let roles = self.own_roles(stream, key).or_else(|| self.default_roles(default_field, key));
 
         let includes_user = |role: &String| role == EVERYBODY || user.is(role);
         match roles {
@@ -164,12 +192,19 @@ impl Node {
         }
     }
 
-    /// Returns the roles for `key` in the ACL that the last event of the stream `source` has in `field`.
-    fn acl_roles(&self, source: &str, field: &str, key: &str) -> Option<Roles> {
-        let event = self.newest(source, 1).pop()?;
-        let acl = event.data.get(field)?;
-        let mut acl = Acl::deserialize(acl).ok()?;
-        acl.remove(key)
+    /// Returns the roles for `key` in a stream's own ACL.
+    fn own_roles(&self, stream: &str, key: &str) -> Option<Roles> {
+        let metadata = self.newest(&format!("$${stream}"), 1).pop()?;
+        if !metadata.is_valid_metadata() {
+            return None;
+        }
+        roles_in(&metadata.data["$acl"], key)
+    }
+
+    /// Returns the roles for `key` in the default ACL that the settings have in `field`.
+    fn default_roles(&self, field: &str, key: &str) -> Option<Roles> {
+        let settings = self.newest("$settings", 1).pop()?;
+        roles_in(&settings.data[field], key)
     }
 
     /// Returns a stream's last events, newest first.
@@ -180,6 +215,7 @@ impl Node {
                 .into_iter()
                 .map(|record| Event {
                     event_type: record.event_type,
+                    is_json: record.is_json,
                     data: serde_json::from_slice(&record.data).unwrap_or(Value::Null),
                 })
                 .collect(),

@@ -15,6 +15,8 @@ use esdb_rollout_sim::model::{ExpectedRevision, Write, WriteOutcome};
 
 /// The revision that old clients use for "no stream".
 const NO_STREAM: u64 = u64::MAX;
+/// The largest revision. The server stores revisions as signed numbers.
+const MAX_REVISION: u64 = i64::MAX.cast_unsigned();
 
 /// Converts an expected revision. This is a macro because each request has its own generated type for it.
 macro_rules! expected {
@@ -22,6 +24,7 @@ macro_rules! expected {
         use $oneof as Given;
         match $given {
             Some(Given::Revision(NO_STREAM)) | Some(Given::NoStream(())) => Ok(ExpectedRevision::NoStream),
+            Some(Given::Revision(n)) if n > MAX_REVISION => Err(status::handler_threw()),
             Some(Given::Revision(n)) => Ok(ExpectedRevision::Exact(n)),
             Some(Given::Any(())) => Ok(ExpectedRevision::Any),
             Some(Given::StreamExists(())) => Ok(ExpectedRevision::StreamExists),
@@ -52,8 +55,8 @@ impl streams_server::Streams for Node {
             return Err(status::not_valid("ProposedMessage", "AppendReq.Options"));
         };
         let stream = stream_name(options.stream_identifier)?;
-        self.authorize(&caller, Permission::Write, &stream)?;
         let expected = expected!(append_req::options::ExpectedStreamRevision, options.expected_stream_revision)?;
+        self.authorize(&caller, Permission::Write, &stream)?;
 
         let mut events = Vec::new();
         let mut size = 0;

@@ -13,6 +13,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tonic::{Code, Status};
 
+use super::accounts::Accounts;
 use super::headers::not_found;
 use super::node::{self, Node, Version};
 use super::security::{Hardening, User};
@@ -100,7 +101,7 @@ impl Node {
         match caller {
             Caller::System => true,
             Caller::Anonymous => false,
-            Caller::User(user) => user.is_admin() || self.allows(user, permission, stream),
+            Caller::User(user) => self.allows(user, permission, stream),
         }
     }
 
@@ -130,7 +131,7 @@ pub(super) async fn guard(State(node): State<Node>, mut request: Request, next: 
         return next.run(request).await;
     }
 
-    let Some(caller) = authenticate(&security.users, request.headers()) else {
+    let Some(caller) = authenticate(&node.accounts, request.headers()) else {
         return if is_grpc { grpc_error(Status::unauthenticated("Unauthenticated")) } else { unauthorized(true) };
     };
     if !has_access(&node, &caller, &access) {
@@ -181,7 +182,7 @@ fn is_disabled(hardening: Hardening, path: &str) -> bool {
 }
 
 /// Returns the caller, or `None` if the credentials are invalid.
-fn authenticate(users: &[Arc<User>], headers: &HeaderMap) -> Option<Caller> {
+fn authenticate(accounts: &Accounts, headers: &HeaderMap) -> Option<Caller> {
     let Some(authorization) = headers.get(AUTHORIZATION) else { return Some(Caller::Anonymous) };
     let authorization = authorization.to_str().ok()?;
     let (scheme, encoded) = authorization.split_once(' ')?;
@@ -193,8 +194,8 @@ fn authenticate(users: &[Arc<User>], headers: &HeaderMap) -> Option<Caller> {
     let credentials = String::from_utf8(decoded).ok()?;
     let (name, password) = credentials.split_once(':')?;
 
-    let user = users.iter().find(|user| user.name == name && user.password == password)?;
-    Some(Caller::User(Arc::clone(user)))
+    let user = accounts.find(name).filter(|user| user.password == password)?;
+    Some(Caller::User(user))
 }
 
 /// Returns the access level that an HTTP request requires.
@@ -216,6 +217,8 @@ fn http_access(version: &Version, method: &Method, path: &str) -> Access {
             };
             Access::Stream(permission, stream)
         }
+        // Over HTTP, a user's own name gives no access: the server does not pass it to its policy.
+        ("users", Some("$current" | "%24current")) if method == Method::GET => Access::Known,
         ("users", _) => Access::Admin,
         _ => Access::Known,
     }
