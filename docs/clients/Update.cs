@@ -5,7 +5,7 @@ using EventStore.Client;
 await using var client = new EventStoreClient(EventStoreClientSettings.Create(args[0]));
 EventData Event(string type, object data) => new(Uuid.NewUuid(), type, JsonSerializer.SerializeToUtf8Bytes(data));
 
-// The reserved id, or any id if write access is not restricted. If the first append conflicts, read it again.
+// The offered id, or any id if the event store has no users. If the first append conflicts, read it again.
 var id = Guid.NewGuid();
 var next = client.ReadStreamAsync(Direction.Backwards, "updateWorkerNext", StreamPosition.End, maxCount: 1);
 if (await next.ReadState == ReadState.Ok)

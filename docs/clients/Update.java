@@ -9,7 +9,7 @@ class Update {
         return EventData.builderAsJson(UUID.randomUUID(), type, json.getBytes(StandardCharsets.UTF_8)).build();
     }
 
-    // The reserved id, or any id if write access is not restricted. If the first append conflicts, read it again.
+    // The offered id, or any id if the event store has no users. If the first append conflicts, read it again.
     static String nextId(EventStoreDBClient client) throws Exception {
         var last = ReadStreamOptions.get().backwards().fromEnd().maxCount(1);
         try {

@@ -25,7 +25,7 @@ func event(kind, data string) esdb.EventData {
 	return esdb.EventData{EventID: uuid.New(), EventType: kind, ContentType: esdb.ContentTypeJson, Data: []byte(data)}
 }
 
-// nextID returns the reserved id, or any id if write access is not restricted. If the first append conflicts, read it again.
+// nextID returns the offered id, or any id if the event store has no users. If the first append conflicts, read it again.
 func nextID(ctx context.Context, client *esdb.Client) string {
 	next := must(client.ReadStream(ctx, "updateWorkerNext", esdb.ReadStreamOptions{Direction: esdb.Backwards, From: esdb.End{}}, 1))
 	defer next.Close()

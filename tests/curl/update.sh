@@ -17,7 +17,7 @@ append() { # ID TYPE EXPECTED-VERSION DATA
         -H "ES-EventType: $2" -H "ES-ExpectedVersion: $3" -d "$4"
 }
 
-# The reserved id, or any id if write access is not restricted.
+# The offered id, or any id if the event store has no users.
 next_id() {
     response=$(curl -sS -w '\n%{http_code}' "$next" -H 'Accept: application/json')
     case $response in
@@ -34,7 +34,7 @@ start)
         id=$(next_id)
         # -1: no stream yet
         response=$(append "$id" UpdateRequested -1 "$request" 2>&1) && echo "$id" && exit
-        # After a conflict, another client has used the id, and a worker reserves the next one.
+        # After a conflict, another client has used the id, and a worker offers the next one.
         case $response in *'error: 400'*) sleep 1 ;; *) echo "$response" >&2 && exit 1 ;; esac
     done
     echo "$response; if the id $id is used, check that a worker is running, which reserves the next" >&2
