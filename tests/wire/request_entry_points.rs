@@ -240,7 +240,7 @@ fn assert_names(reading: &Reading, names: &[&str], document: &Value) {
 async fn every_entry_point_reads_the_same_request_or_names_the_field() {
     let rig = Rig::new(quick_world(76));
     let store = Arc::new(Capture { inner: rig.log.clone(), request: Mutex::default() });
-    let config = Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = ['10.0.1.1:2113']").unwrap();
+    let config = Config::parse("x.toml".as_ref(), "[clusters.prod]\ntls = false\nseeds = ['10.0.1.1:2113']").unwrap();
     let api: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
     let mut worker = Rig { log: store.clone(), ..rig.share() }.worker(0);
 

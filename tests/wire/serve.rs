@@ -131,7 +131,8 @@ impl Served {
 }
 
 fn config() -> Config {
-    let text = "[store]\nconnection = \"esdb://10.0.1.1:2113\"\n[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n";
+    let text =
+        "[store]\nconnection = \"esdb://10.0.1.1:2113\"\n[clusters.prod]\ntls = false\nseeds = [\"10.0.1.1:2113\"]\n";
     let commands = "
         hooks = { before_node = 'drain' }
         [commands]

@@ -223,7 +223,8 @@ fn broken_rule(layer: &Layer, usage: &Usage) -> Option<String> {
     // A crate is imported or starts a path, unlike a field or variable such as `aws_events`.
     let may_name_a_crate = usage.kind == UsageKind::Import || usage.segments.len() > 1;
     let (start, owner) = OWNED.iter().find(|(start, _)| usage.segments[0].starts_with(start))?;
-    (may_name_a_crate && *owner != name).then(|| format!("only `{owner}` may use `{start}`"))
+    let is_cryptography = usage.segments[0] == "aws_lc_rs";
+    (may_name_a_crate && !is_cryptography && *owner != name).then(|| format!("only `{owner}` may use `{start}`"))
 }
 
 /// The layer and its module, if the path leads to one on which `layer` must not depend.

@@ -153,7 +153,7 @@ async fn a_freeze_is_refused_only_if_nothing_knows_the_cluster() {
     assert_eq!(refusal(&rig, &Config::default()).await, None, "no cluster is configured");
 
     // A stream that cannot be read might know the cluster.
-    for prefix in ["$all", "updatedCluster-"] {
+    for prefix in ["updateWorkerCheckpoint", "updatedCluster-"] {
         assert_eq!(refusal(&tapped(&rig, Arc::new(Unreadable(prefix))), &staging).await, None, "{prefix}");
     }
 

@@ -34,7 +34,7 @@ async fn start(rig: &Rig, options: &str) -> Result<(), String> {
     capture_output();
     let line = Vec::from_iter(["start"].into_iter().chain(options.split_whitespace()));
     let CliCommand::Start(args) = parse(&line).unwrap() else { unreachable!() };
-    let config = Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = ['10.0.1.1:2113']").unwrap();
+    let config = Config::parse("x.toml".as_ref(), "[clusters.prod]\ntls = false\nseeds = ['10.0.1.1:2113']").unwrap();
 
     let connect = async |name| Ok((rig.worker(0).clusters[&name].clone(), rig.clock.clone()));
     let polls = ClusterPolls { config: &config, clients: None, clock: &*rig.clock };

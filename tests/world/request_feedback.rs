@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 fn config() -> Config {
-    Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
+    Config::parse("x.toml".as_ref(), "[clusters.prod]\ntls = false\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
 async fn run_init(rig: &Rig) {

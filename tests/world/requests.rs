@@ -28,7 +28,7 @@ use uuid::Uuid;
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 
 fn config() -> Config {
-    Config::parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
+    Config::parse("x.toml".as_ref(), "[clusters.prod]\ntls = false\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
 }
 
 fn same_update(rig: &Rig) -> FollowUpOf {

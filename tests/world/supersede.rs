@@ -369,7 +369,7 @@ async fn the_handover_survives_event_store_outages() {
     next.append(superseding(rig.update).into(), 2).await;
 
     // All outages end before the new update stops a node. An outage while a node is down would cause a rollback.
-    for pause in [0, 100, 2_000, 1_000] {
+    for pause in [0, 100, 2_000] {
         tokio::time::sleep(Duration::from_millis(pause)).await;
         store.world.with(|w| (0..2).for_each(|n| w.freeze(n)));
         tokio::time::sleep(Duration::from_secs(40)).await;

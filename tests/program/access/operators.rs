@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::{DOCTOR, advice, append, events, last_event, policies, select_policies, setup, shell, start_with};
+use super::{DOCTOR, append, events, last_event, policies, select_policies, setup, shell, start_with};
 use crate::fixture::{FILE, Fixture, REPOSITORY, exit, wait_for};
 use crate::support::tools;
 

@@ -12,9 +12,7 @@ use esdb_rollout_core::codec::{
     encode_admission, encode_command, encode_facts, encode_record, event_data,
 };
 use esdb_rollout_core::domain::catch_up::DataKept;
-use esdb_rollout_core::domain::ids::{
-    CHECKPOINT_STREAM, ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName,
-};
+use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::event::{
@@ -405,7 +403,16 @@ fn the_workers_own_records_decode_and_encode_back_to_the_byte() {
     assert_round_trip::<WorkerHeartbeat>(&WorkerName::from("worker-a").stream(), "WorkerHeartbeat");
     assert_round_trip::<WorkerHeartbeat>(&WorkerName::from("worker-a").stream(), "WorkerHeartbeat.minimal");
     assert_round_trip::<FailuresReviewed>(&StreamName::from(REVIEW_STREAM), REVIEWED);
-    assert_round_trip::<CheckpointMoved>(&StreamName::from(CHECKPOINT_STREAM), "CheckpointMoved");
+
+    // A checkpoint of format version 1 has only the position.
+    let mut data: Value = serde_json::from_str(&files()["CheckpointMoved"]).unwrap();
+    let first = serde_json::from_value::<CheckpointMoved>(data.clone()).unwrap();
+    assert_eq!(first, CheckpointMoved { commit: 1 << 33, prepare: 1 << 33, ..CheckpointMoved::default() });
+
+    data["nextEntry"] = json!(7);
+    data["waiting"] = json!([Uuid::from_u128(1)]);
+    data["workers"] = json!(["worker-a"]);
+    assert_eq!(json!(serde_json::from_value::<CheckpointMoved>(data.clone()).unwrap()), data);
 }
 
 #[test]

@@ -54,7 +54,8 @@ pub(crate) fn of(
     let is_observed = lasted.is_some();
 
     // An outage has its own notice, and neither an approval nor a requested pause is its cause.
-    let is_requested = [reason::PAUSED, reason::APPROVAL_AWAITED].contains(&&*why.code) && state.foreign.is_none();
+    let is_an_operators = state.foreign.is_none() || state.paused.as_ref().is_some_and(|pause| pause.by.is_some());
+    let is_requested = [reason::PAUSED, reason::APPROVAL_AWAITED].contains(&&*why.code) && is_an_operators;
     if is_requested {
         down.retain(|absence| status.outage_of(&absence.node).is_none());
     }
