@@ -22,7 +22,10 @@ next_id() {
     response=$(curl -sS -w '\n%{http_code}' "$next" -H 'Accept: application/json')
     case $response in
     *200) echo "$response" | sed -n 's/.*"update": *"\([0-9a-f-]*\)".*/\1/p' ;;
-    *404) new_id ;;
+    *404)
+        case $next in http:*) new_id && return ;; esac
+        echo "no id is offered yet; start a worker, or run \`esdb-rollout init\`" >&2 && return 1
+        ;;
     *) echo "cannot read $next: $response" >&2 && return 1 ;;
     esac
 }
