@@ -76,6 +76,7 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     worker.abort();
     let other = Rig { update: UpdateId(Uuid::from_u128(rig.update.0.as_u128() + 1)), ..rig.share() };
     other.append(UpdateRequested { supersedes: Some(rig.update), ..request("m6i.2xlarge") }.into(), 3).await;
+    esdb_rollout::store::index::list(&*rig.log, other.update, None).await.unwrap();
     for named in [Some(rig.update.to_string()[..8].to_owned()), None] {
         let message = find(named).await.unwrap_err();
         assert!([&rig, &other].iter().all(|rig| message.contains(&rig.update.to_string())), "{message}");
