@@ -34,14 +34,25 @@ fn is_prepared(last: Option<&StoredEvent>) -> bool {
 
 /// Gives the test's stream its metadata.
 pub async fn prepare(log: &dyn EventLog) -> Result<(), AppendError> {
+    set_metadata(log, metadata()).await
+}
+
+/// Makes the result unknown. If stream policies restrict the streams too, void locks do not leave them open.
+pub async fn disable(log: &dyn EventLog) -> Result<(), AppendError> {
+    let mut metadata = metadata();
+    metadata["isDisabled"] = json!(true);
+    set_metadata(log, metadata).await
+}
+
+async fn set_metadata(log: &dyn EventLog, metadata: Value) -> Result<(), AppendError> {
     let metadata_stream = StreamName::from(STREAM).metadata_stream();
-    let preparing = |last: Option<&StoredEvent>, revision| {
-        if is_prepared(last) {
+    let replacing = |last: Option<&StoredEvent>, revision| {
+        if last.is_some_and(|last| last.data == metadata) {
             return None;
         }
-        Some(event_after(&metadata_stream, revision, "$metadata", metadata()))
+        Some(event_after(&metadata_stream, revision, "$metadata", metadata.clone()))
     };
-    append_after_last(log, &metadata_stream, preparing).await
+    append_after_last(log, &metadata_stream, replacing).await
 }
 
 /// Runs the test, which writes nothing.

@@ -171,16 +171,22 @@ impl<'a> Restricting<'a> {
     }
 
     /// Restricts this program's streams and `others`, lists `updates`, and records the restriction.
-    pub async fn execute(&self, others: Vec<StreamName>, updates: &[Tracked]) -> Result<(), Failure> {
+    pub async fn execute(
+        &self,
+        others: Vec<StreamName>,
+        updates: &[Tracked],
+        clock: &dyn Clock,
+    ) -> Result<(), Failure> {
         let uses_locks = self.method == Method::StreamAcls;
         self.restrict(&restricted_streams(self.config)).await?;
         if uses_locks {
             lock_all(self.log, [streams::all(self.config.clusters.keys()), others].concat()).await?;
             self.lock_histories(usize::MAX).await?;
-        }
-        // Under policies, the test could not tell whether they restrict.
-        if uses_locks && !self.has_policies {
-            lock_test::prepare(self.log).await?;
+            if self.has_policies {
+                lock_test::disable(self.log).await?;
+            } else {
+                lock_test::prepare(self.log).await?;
+            }
         }
 
         for tracked in updates {
@@ -194,6 +200,7 @@ impl<'a> Restricting<'a> {
         // Until now, a worker may have admitted another update without a lock.
         if uses_locks {
             self.lock_histories(1).await?;
+            self.lock_lease_holders(clock).await?;
         }
         match offer::renew(self.log, UpdateId(fresh_id())).await {
             // After a conflict, a worker has made the offer.
@@ -230,6 +237,17 @@ impl<'a> Restricting<'a> {
         for cluster in self.config.clusters.keys() {
             let admitted = admissions(self.log, cluster).await?.ever;
             lock_all(self.log, admitted.iter().rev().take(latest).map(|update| update.stream()).collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// A dead lease holder cannot lock its own heartbeats, and forged ones would prevent a takeover.
+    async fn lock_lease_holders(&self, clock: &dyn Clock) -> Result<(), Failure> {
+        for cluster in self.config.clusters.keys() {
+            let Some(active) = recent_admissions(self.log, cluster, 1).await?.active else { continue };
+            if let Some(holder) = &Tracked::read_if_any(self.log, clock, active).await?.state().holder {
+                lock(self.log, &holder.worker.stream()).await?;
+            }
         }
         Ok(())
     }

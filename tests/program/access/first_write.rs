@@ -37,7 +37,7 @@ fn ops_resizes_a_cluster_and_leaves_it_restricted_and_a_colleague_takes_over() {
     // The colleague has no preparation, and cannot lock its heartbeats.
     set_default_acl(&fixture, &json!({ "$mw": ADMINS }));
     log_in(&fixture, "member:secret");
-    shell(&fixture, "esdb-rollout apply --recover", exit::NEEDS_OPERATOR, &[]);
+    shell(&fixture, "esdb-rollout apply --recover", 0, &[]);
     assert!(!fixture.world().with(|world| has_a_voter_down(world)));
     shell(&fixture, "esdb-rollout apply --target-type m6i.xlarge --yes", 0, &[]);
 

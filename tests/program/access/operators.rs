@@ -104,7 +104,10 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
 
     shell(&fixture, "esdb-rollout init", 0, &["can now control the updates of prod", &waiting]);
     shell(&fixture, DOCTOR, 0, &["restricted to operators"]);
-    assert_closed_to_app(&fixture, &our_streams(&fixture));
+    // Nothing reads the heartbeats of the `apply` that has finished.
+    let (unused, streams): (Vec<_>, Vec<_>) =
+        our_streams(&fixture).into_iter().partition(|stream| stream.starts_with("updateWorker-"));
+    assert_closed_to_app(&fixture, &streams);
     let operators = ["$admins", "$ops", "esdb-rollout"];
     let acl = json!({ "$r": "$ops", "$w": operators, "$d": ["$admins"], "$mw": operators });
     assert_eq!(last_event(&fixture, "$$frozenCluster-prod"), json!({ "$maxCount": 9, "$acl": acl }));
@@ -142,10 +145,15 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     let gate: String = gate.chars().take_while(char::is_ascii_digit).collect();
 
     // `doctor` notices an update without a lock, and `init` restores that.
-    append(&fixture, &format!("$$clusterUpdate-{waiting}"), "$metadata", &json!({}));
+    let holder = fixture.history(&waiting).into_iter().rfind(|event| event["type"] == "WorkerAssigned").unwrap();
+    let unlocked =
+        [format!("clusterUpdate-{waiting}"), format!("updateWorker-{}", holder["data"]["worker"].as_str().unwrap())];
+    for stream in &unlocked {
+        append(&fixture, &format!("$${stream}"), "$metadata", &json!({}));
+    }
     shell(&fixture, DOCTOR, exit::ERROR, &["has no lock", "esdb-rollout init"]);
     shell(&fixture, "esdb-rollout init", 0, &[]);
-    assert_closed_to_app(&fixture, &[format!("clusterUpdate-{waiting}")]);
+    assert_closed_to_app(&fixture, &unlocked);
 
     shell(&fixture, &format!("{AS_JOINER} esdb-rollout approve {waiting} --answers {gate}"), 0, &[]);
     shell(&fixture, &format!("{AS_JOINER} esdb-rollout cancel {waiting}"), 0, &[]);
@@ -155,7 +163,7 @@ fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     let output = shell(&fixture, "esdb-rollout apply --target-type m6i.xlarge --probe --yes", 0, &[]);
     assert!(!output.contains(&forged.to_string()), "{output}");
     let mut streams = our_streams(&fixture);
-    streams.retain(|stream| !stream.ends_with(&forged.to_string()));
+    streams.retain(|stream| !stream.ends_with(&forged.to_string()) && !unused.contains(stream));
     assert_closed_to_app(&fixture, &streams);
 }
 
@@ -202,7 +210,11 @@ fn a_standing_worker_serves_the_api_and_the_examples_and_ignores_other_users() {
     }
     if let Some(modules) = tools::node_modules() {
         let uri = format!("'esdb+discover://joiner:secret@{node}?tlsCAFile=ca.pem'");
-        examples.push(format!("NODE_PATH={modules} node {REPOSITORY}/tests/node/update.js {uri}"));
+        // The client sends an IP address as the TLS server name, which Node.js refuses. The simulator has no DNS names.
+        let without_server_name = "const tls = require('node:tls'); const { connect } = tls; \
+            tls.connect = (options, ...rest) => connect({ ...options, servername: undefined, host: options.servername }, ...rest);";
+        fixture.write("ip.cjs", without_server_name);
+        examples.push(format!("NODE_PATH={modules} node --require ./ip.cjs {REPOSITORY}/tests/node/update.js {uri}"));
     }
     for example in examples {
         let update = first_line(&shell(&fixture, &format!("{example} start prod m6i.xlarge"), 0, &[]));

@@ -79,7 +79,7 @@ pub(super) async fn execute(
     let updates = restricting.updates_to_keep(clock, note).await?;
     if !dry_run {
         let of_notifications = crate::notify::streams(&config.notify, config.clusters.keys());
-        let restricted = restricting.execute(of_notifications, &updates).await;
+        let restricted = restricting.execute(of_notifications, &updates, clock).await;
         restricted.map_err(|failure| failure.during("restricting write access"))?;
     }
     Ok(updates)
