@@ -101,7 +101,7 @@ fn a_shared_store_needs_consent_once_and_the_manuals_filter_hides_it() {
     assert_eq!(
         categories("events = client.read_all()").trim(),
         "clusterUpdate frozenCluster load probeWrites probedCluster updateFailures updateWorker updateWorkerCheckpoint \
-         updateWorkerNotified updatedCluster"
+         updateWorkerNotified updateWorkerReserved updatedCluster"
     );
     let filtered = MANUAL.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
     assert_eq!(categories(filtered).trim(), "load");

@@ -111,51 +111,29 @@ fn readme_commands(address: &str) -> [Vec<&str>; 3] {
 
 fn follow_the_readme(is_secure: bool) {
     let fixture = unconfigured(if is_secure { "--tls" } else { "" });
-    let [ca, admin, worker] =
-        ["tls/sim-ca.pem", "tls/sim-admin.cred", "tls/sim-worker.cred"].map(|f| fixture.scratch(f));
-    let answers: &[&str] = if is_secure { &["--ca-file", &ca, "--credentials-file", &worker] } else { &[] };
+    let [ca, ops] = ["tls/sim-ca.pem", "tls/sim-ops.cred"].map(|file| fixture.scratch(file));
+    let answers: &[&str] = if is_secure { &["--ca-file", &ca, "--credentials-file", &ops] } else { &[] };
     let address = fixture.node(1);
     let [setup, plan, apply] = readme_commands(&address);
     let events_before = events(&fixture);
     let instances_before = instances(&fixture);
 
-    // Only a secure cluster needs an admin's grant, and its plan is refused until then.
-    let grant = "esdb-rollout init --worker-user worker ";
     let (code, output) = fixture.outcome(&[&setup[..], answers].concat());
     assert_eq!(code, 0, "{output}");
-    assert_eq!(output.contains(grant), is_secure, "{output}");
     let (code, output) = fixture.outcome(&plan);
-    assert_eq!(code, if is_secure { exit::REFUSED } else { 0 }, "{output}");
-    assert_eq!(output.contains(grant), is_secure, "{output}");
-    assert_eq!(output.starts_with("READY"), !is_secure, "{output}");
-    assert!(output.contains("`allow_writes = true`"), "{output}");
+    assert_eq!(code, 0, "{output}");
+    assert!(output.starts_with("READY"), "{output}");
+    for part in ["`allow_writes = true`", "esdb-3", " apply --target-type"] {
+        assert!(output.contains(part), "{output}");
+    }
     assert_eq!(events(&fixture), events_before, "setup and plan write nothing");
     assert_eq!(instances(&fixture), instances_before, "setup and plan change no instance");
 
-    if is_secure {
-        let (code, output) = fixture.outcome(&apply);
-        assert_eq!(code, exit::ERROR, "{output}");
-        assert!(output.contains(grant), "{output}");
-        assert!(output.contains("$all"), "{output}");
-        assert!(!output.contains("READY") && !output.contains("password is wrong"), "{output}");
-        assert_eq!(events(&fixture), events_before, "apply changes no ACL");
-    }
-
     // Without a keyboard, the first write needs the key.
-    let init = ["init", "--worker-user", "worker", "--credentials-file", &admin];
-    let first_write: &[&str] = if is_secure { &init } else { &apply };
-    assert_eq!(fixture.command(first_write).input("yes\nyes\n").outcome().0, exit::REFUSED);
+    assert_eq!(fixture.command(&apply).input("yes\nyes\n").outcome().0, exit::REFUSED);
     assert_eq!(events(&fixture), events_before);
     fixture.allow_writes(FILE);
-    if is_secure {
-        fixture.run_ok(&init);
-    }
 
-    // The plan is ready now, and `apply` carries it out.
-    let (code, output) = if is_secure { fixture.outcome(&plan) } else { (code, output) };
-    assert_eq!(code, 0, "{output}");
-    assert!(output.contains("esdb-3"), "{output}");
-    assert!(output.contains(" apply --target-type"), "{output}");
     let (code, output) = fixture.command(&apply).input("yes\n").outcome();
     assert_eq!(code, 0, "{output}");
     assert!(output.contains("nothing starts a stopped node"), "{output}");

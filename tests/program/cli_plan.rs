@@ -6,7 +6,7 @@ use esdb_rollout::domain::inspection::ScheduledEvent;
 use serde_json::Value;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, exit};
+use crate::fixture::{FILE, Fixture, exit, wait_for};
 use crate::support::{VERSION, config};
 
 /// A cluster and its worker, because a plan is ready only while a worker is running.
@@ -122,10 +122,12 @@ fn a_plan_is_shown_and_changes_nothing() {
     assert_eq!(fixture.world().with(|w| w.elections()), 0);
     assert_eq!(fixture.world().with(|w| w.instance_type(3).to_owned()), "m6i.xlarge");
 
-    // Without a worker, the plan is refused.
+    // Once the worker's last heartbeat is too old, the plan is refused.
     fixture.write(FILE, fixture.configuration());
     fixture.servers.clear();
-    let (code, alone) = json_plan(&fixture, &["--target-type", "R6I.large "]);
+    let (code, alone) = wait_for("a refusal", 60, || {
+        Some(json_plan(&fixture, &["--target-type", "R6I.large "])).filter(|(code, _)| *code != 0)
+    });
     assert_eq!(code, exit::REFUSED);
     assert_eq!(alone["verdict"].as_str(), Some("refused"));
     assert_eq!(alone["digest"].as_str(), Some(digest));

@@ -194,9 +194,9 @@ fn apply_needs_only_the_credentials_of_its_own_cluster() {
 
     // Each row breaks the section of prod, and has the exit code and the cause that only prod then gets.
     for (from, to, code, cause) in [
-        ("region = 'eu-west-1', ", "", exit::UNREACHABLE, "no AWS region"),
         ("tls = false\n", "ca_file = 'missing.pem'\n", exit::USAGE, "missing.pem"),
-        ("tls = false\n", "credentials_file = 'missing.cred'\n", exit::USAGE, "missing.cred"),
+        ("tls = false\n", "credentials_file = 'missing.cred'\n", exit::USAGE, "clusters.prod.credentials_file"),
+        ("region = 'eu-west-1', ", "", exit::UNREACHABLE, "no AWS region"),
     ] {
         prod.write(FILE, format!("standing_worker = false\n{}", complete.replacen(from, to, 1)));
         assert_outcome(recover("staging"), 0, &["nothing to recover"]);
@@ -344,7 +344,10 @@ fn a_worker_rejects_a_request_for_another_cluster_with_the_same_name() {
 
     // A requester whose seeds do not respond names no members, and passes.
     let store = first.cluster().voters();
-    second.write(FILE, format!("[store]\nconnection = '{store}'\n[clusters.prod]\nseeds = ['{}']\n", second.node(9)));
+    second.write(
+        FILE,
+        format!("[store]\nconnection = '{store}'\n[clusters.prod]\ntls = false\nseeds = ['{}']\n", second.node(9)),
+    );
     second.run_ok(&["start", "--target-type", "m6i.large", "--nodes", "esdb-4", "--wait"]);
     assert_eq!(replica_type(), "m6i.large");
 }

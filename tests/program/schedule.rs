@@ -175,7 +175,7 @@ fn the_command_of_a_plan_has_no_digest_if_the_update_is_planned_later() {
 fn a_request_behind_another_clusters_scheduled_update_is_promised_no_time() {
     let fixture = with_a_worker(|fixture| {
         let aws = format!("{{ region = 'eu-west-1', endpoint = '{}' }}", fixture.ec2());
-        format!("\n[clusters.staging]\nseeds = ['{}']\naws = {aws}\n", fixture.node(9))
+        format!("\n[clusters.staging]\ntls = false\nseeds = ['{}']\naws = {aws}\n", fixture.node(9))
     });
     let ahead = schedule(&fixture, &["--cluster", "staging", "--strategy", "reboot"]);
 

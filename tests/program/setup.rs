@@ -303,22 +303,14 @@ fn a_secure_cluster_needs_its_ca_and_an_operator() {
     assert_eq!(fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(LoginSource::File(config::SecretFile::new("key", secret)).load().unwrap().password, password);
 
-    // `doctor` reports the missing grant, which an admin does not need.
-    let no_read_all = "failed store permissions*esdb-rollout init --worker-user worker";
-    let unrestricted = "failed store write access*esdb-rollout init";
-    assert_problems(doctor(&fixture), exit::ERROR, &[no_read_all, unrestricted]);
-    let as_admin = doctor_with(&fixture, "esdb-rollout.cred", &credentials_file(&stage, "admin"), &[]);
-    assert_problems(as_admin, exit::ERROR, &[unrestricted]);
+    // A member of `$ops` needs no further permission.
+    assert_problems(doctor(&fixture), 0, &[]);
     assert_eq!(state(&stage), before);
 
     // With the wrong user or the wrong CA, it cannot check the instances.
     let not_checked = "warning clusters.prod instances: not checked";
     let as_app = doctor_with(&fixture, "esdb-rollout.cred", &credentials_file(&stage, "app"), &[]);
-    assert_problems(
-        as_app,
-        exit::ERROR,
-        &["--worker-user app", unrestricted, "failed clusters.prod user*$ops", not_checked],
-    );
+    assert_problems(as_app, exit::ERROR, &["failed clusters.prod user*$ops", not_checked]);
     // Each of the four nodes fails twice: as part of the store, and of the cluster.
     let mut expected = vec!["failed*certificates*not signed by a trusted CA*`ca_file`"; 8];
     expected.push(not_checked);

@@ -139,10 +139,8 @@ then, in another terminal:
   esdb-rollout --config sim.toml worker
 and in a third:
   esdb-rollout --config sim.toml start --target-type m6i.xlarge --wait
-With TLS, and a worker with minimal permissions:
-  esdb-rollout sim --tls --tls-folder sim-tls --write-config sim.toml
-  esdb-rollout --config sim.toml init --worker-user worker \\
-    --credentials-file sim-tls/sim-admin.cred",
+With TLS and users:
+  esdb-rollout sim --tls --tls-folder sim-tls --write-config sim.toml",
         fault_names()
     )
 }
