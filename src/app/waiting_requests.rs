@@ -92,7 +92,7 @@ pub(crate) async fn waiting_among(
 /// Whether an earlier release has passed a listed request without admitting it.
 async fn is_passed(log: &dyn EventLog, checkpoint: &CheckpointMoved, request: &Tracked) -> Result<bool, Failure> {
     let Some(cluster) = request.cluster() else { return Ok(false) };
-    if !log.has_users().await || !precedes(log, request.update, checkpoint.position()).await? {
+    if !precedes(log, request.update, checkpoint.ignored_until(log.has_users().await)).await? {
         return Ok(false);
     }
     Ok(recent_admissions(log, cluster, 1).await?.active != Some(request.update))

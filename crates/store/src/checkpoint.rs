@@ -54,7 +54,7 @@ pub async fn initialise(log: &dyn EventLog) -> Result<bool, AppendError> {
 
         let position = if log.has_users().await { None } else { log.end_of_log().await? };
         let record = CheckpointMoved {
-            next_entry: index::end(log).await?.0,
+            next_entry: Some(index::end(log).await?),
             ..CheckpointMoved::from(position.unwrap_or(Position::START))
         };
         match checkpoint.replace(log, &record).await {

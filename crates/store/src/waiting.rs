@@ -37,7 +37,7 @@ pub async fn candidates(
     } else {
         requests_in_log(log, checkpoint.position()).await
     };
-    let listed = index::read_from(log, Revision(checkpoint.next_entry)).await?.entries;
+    let listed = index::read_from(log, checkpoint.first_unprocessed()).await?.entries;
 
     let mut requests = checkpoint.waiting.clone();
     requests.extend(listed.iter().filter(|entry| entry.may_be_for(clusters)).map(|entry| entry.update));
@@ -51,16 +51,19 @@ pub async fn candidates(
 /// Whether a worker that starts from this checkpoint processes a request.
 pub async fn is_found(log: &dyn EventLog, checkpoint: &CheckpointMoved, update: UpdateId) -> Result<bool, ReadError> {
     let has_users = log.has_users().await;
-    let is_early = precedes(log, update, checkpoint.position()).await?;
-    if has_users && is_early {
+    if precedes(log, update, checkpoint.ignored_until(has_users)).await? {
         return Ok(false);
     }
 
-    let needs_no_entry = if has_users { offered(log).await? == Some(update) } else { !is_early };
+    let needs_no_entry = if has_users {
+        offered(log).await? == Some(update)
+    } else {
+        !precedes(log, update, checkpoint.position()).await?
+    };
     if needs_no_entry || checkpoint.waiting.contains(&update) {
         return Ok(true);
     }
-    let listed = index::read_from(log, Revision(checkpoint.next_entry)).await?;
+    let listed = index::read_from(log, checkpoint.first_unprocessed()).await?;
     Ok(listed.entries.iter().any(|entry| entry.update == update))
 }
 
@@ -98,9 +101,6 @@ fn track_request(requests: &mut Vec<UpdateId>, event: &StoredEvent) {
 }
 
 /// Whether a request precedes a position of `$all`.
-///
-/// With users, the checkpoint's position never moves. It is where an earlier release stopped reading `$all`, and the
-/// requests that it had passed stay ignored, although the index has them.
 pub async fn precedes(log: &dyn EventLog, update: UpdateId, position: Position) -> Result<bool, ReadError> {
     if position == Position::START {
         return Ok(false);

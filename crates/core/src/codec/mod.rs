@@ -94,9 +94,9 @@ pub struct CheckpointMoved {
     /// With `prepare`, the position up to which `$all` has been processed. It moves only in a store without users.
     pub commit: u64,
     pub prepare: u64,
-    /// The revision of the first entry of the index that has not been processed.
+    /// The first entry of the index that has not been processed. An earlier release omits it, and the later fields.
     #[serde(default)]
-    pub next_entry: u64,
+    pub next_entry: Option<Revision>,
     /// The earlier entries that have neither a lease holder nor an end, oldest first.
     #[serde(default)]
     pub waiting: Vec<UpdateId>,
@@ -108,6 +108,16 @@ pub struct CheckpointMoved {
 impl CheckpointMoved {
     pub fn position(&self) -> Position {
         Position { commit: self.commit, prepare: self.prepare }
+    }
+
+    /// Where to continue reading the index.
+    pub fn first_unprocessed(&self) -> Revision {
+        self.next_entry.unwrap_or(Revision(0))
+    }
+
+    /// The position up to which an earlier release has passed requests. They stay ignored, although the index has them.
+    pub fn ignored_until(&self, has_users: bool) -> Position {
+        if has_users || self.next_entry.is_none() { self.position() } else { Position::START }
     }
 }
 

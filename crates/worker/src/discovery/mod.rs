@@ -118,7 +118,7 @@ impl Discovery {
     async fn follow(mut self, from: CheckpointMoved) {
         let worker = self.worker.clone();
         if worker.log.has_users().await {
-            let feed = worker.log.subscribe_to_stream(&index::stream(), Revision(from.next_entry)).await;
+            let feed = worker.log.subscribe_to_stream(&index::stream(), from.first_unprocessed()).await;
             tokio::select! {
                 biased;
                 () = self.follow_feed(feed) => {}
@@ -202,14 +202,14 @@ impl Discovery {
         let log = self.worker.log.clone();
         let stored = Checkpoint::read(&*log).await?;
         let mut record = stored.record.clone().unwrap_or_default();
-        let listed = index::read_from(&*log, Revision(record.next_entry)).await?;
+        let listed = index::read_from(&*log, record.first_unprocessed()).await?;
 
         let mut requests = Vec::from_iter(record.waiting.iter().map(|update| (*update, None)));
         requests.extend(listed.entries.iter().map(|entry| (entry.update, Some(entry.revision))));
         if self.processed.len() > MAX_REMEMBERED + requests.len() {
             self.processed.clear();
         }
-        let ignored_until = if self.handled.is_none() { record.position() } else { Position::START };
+        let ignored_until = record.ignored_until(self.handled.is_none());
         for (update, entry) in &requests {
             // An entry that arrives for a pending request is processed afterwards.
             let is_new = self.processed.get(update).is_none_or(|processed| processed < entry);
@@ -222,7 +222,7 @@ impl Discovery {
         let mut seen = BTreeSet::new();
         let waiting = requests.into_iter().map(|(update, _)| update);
         record.waiting = waiting.filter(|update| self.processor.is_pending(*update) && seen.insert(*update)).collect();
-        record.next_entry = listed.next.0;
+        record.next_entry = Some(listed.next);
         let position = self.handled.map(|handled| self.processor.settled_before(handled));
         let retry_at = self.writer.write(&stored, record, position).await;
 

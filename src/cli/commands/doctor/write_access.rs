@@ -71,7 +71,9 @@ fn report(verdict: Verdict, method: Method, admins_command: &str, findings: &mut
         Verdict::InEffect => findings.ok(CHECK, format!("restricted to operators, by {means}")),
         Verdict::Unverified => {
             let way = match method {
-                Method::StreamAcls => "run `doctor` with an admin's login, or `esdb-rollout init` once",
+                Method::StreamAcls => {
+                    "run `doctor` with an admin's login, or `esdb-rollout init` once as a member of $ops"
+                }
                 Method::StreamPolicies | Method::DefaultAcl => "run `doctor` with an admin's login",
             };
             findings.note(

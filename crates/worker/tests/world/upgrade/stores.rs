@@ -10,6 +10,7 @@ use esdb_rollout_rig::users::OPERATOR;
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_store::checkpoint::Checkpoint;
+use esdb_rollout_store::index;
 use esdb_rollout_store::locks::restriction;
 use esdb_rollout_worker::{StartPoint, Stop};
 use serde_json::{Value, json};
@@ -72,8 +73,16 @@ async fn the_request_that_waits_in_a_restricted_store_is_run() {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_that_the_checkpoint_had_passed_stays_ignored() {
-    for name in ["285868a2/started", "285868a2/offered"] {
-        let rig = recorded_store(name).await;
+    // Without users, an earlier release may replace the checkpoint after the current one has listed the request.
+    let without_users = Rig::new(quick_world(47));
+    without_users.append(esdb_rollout_rig::request("m6i.xlarge").into(), 1).await;
+    index::list(&*without_users.log, without_users.update, None).await.unwrap();
+
+    for (name, rig) in [
+        ("without users", without_users),
+        ("started", recorded_store("285868a2/started").await),
+        ("offered", recorded_store("285868a2/offered").await),
+    ] {
         let request = rig.log.read_last(&rig.update.stream()).await.unwrap().unwrap();
         crate::access::write(&rig, &CHECKPOINT_STREAM.into(), CHECKPOINT, json!(request.position)).await;
 
@@ -81,7 +90,7 @@ async fn a_request_that_the_checkpoint_had_passed_stays_ignored() {
         tokio::time::sleep(std::time::Duration::from_secs(120)).await;
         assert_eq!(rig.read().await.recorded().len(), 1, "{name}");
         let checkpoint = Checkpoint::read(&*rig.log).await.unwrap().record.unwrap();
-        assert!(checkpoint.next_entry > 0 && checkpoint.waiting.is_empty(), "{name}: {checkpoint:?}");
+        assert!(checkpoint.first_unprocessed().0 > 0 && checkpoint.waiting.is_empty(), "{name}: {checkpoint:?}");
         worker.abort();
         rig.world.stop();
     }
