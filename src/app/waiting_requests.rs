@@ -184,6 +184,11 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
         )));
     }
 
+    if state.is_truncated {
+        let detail = "no worker will process this request, because the first events of its stream were deleted";
+        return Ok(Some(Why::of(Code::ASKED_TOO_EARLY, detail).remedy("submit the request again, under a new ID")));
+    }
+
     let cluster = &request.cluster;
     let why = match why_not_found(log, update, cluster).await {
         Ok(Some(why)) => why,

@@ -4,12 +4,13 @@ use jiff::Timestamp;
 
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason::OTHER_INSTANCE_OFF;
-use crate::event::NodeResult;
+use crate::domain::reason::{CLUSTER_DIFFERS, OTHER_INSTANCE_OFF};
+use crate::event::{Event, NodeResult};
 use crate::lifecycle::state::{End, NodeUpdate, State, Step};
 use crate::observed::heard::LiveObservations;
 use crate::observed::members::Member;
 use crate::recorded::current_node::down_since;
+use crate::recorded::events;
 use crate::text::repair::{DownNode, repair};
 use crate::update::{CurrentNode, History, Service};
 
@@ -109,16 +110,31 @@ fn left_down(node: &NodeName, state: &State, history: &History, heard: &LiveObse
         let down = DownNode { name: node, instance, instance_state: Some(instance_state) };
         repair(&[down], heard.poll.as_ref(), state).remedy
     };
-    let remedy = match polled_state.or(recorded_state) {
+    let mut remedy = match polled_state.or(recorded_state) {
         Some(instance_state) => remedy_for(instance_state),
         None => format!(
             "if its instance is stopped, {}; if the node does not rejoin, read its log, and start its server",
             remedy_for(InstanceState::Stopped)
         ),
     };
+    if has_ended_in_another_cluster(history) {
+        remedy = format!("leave it stopped if the cluster that the seeds lead to has replaced it; otherwise, {remedy}");
+    }
 
     let absence = recorded_down(node, state, history, heard);
     Absence { is_out_of_service: !absence.serves, remedy: Some(remedy), ..absence }
+}
+
+/// Whether the last lease holder found that the update's instances are not its cluster's.
+fn has_ended_in_another_cluster(history: &History) -> bool {
+    for (_, event) in events(history.recorded()).rev() {
+        match event {
+            Event::StepDelayed(delay) => return delay.reason == CLUSTER_DIFFERS,
+            Event::NodeSelected(_) | Event::InstanceStarted(_) => return false,
+            _ => {}
+        }
+    }
+    false
 }
 
 /// Adds the members that are down, although no update has taken them out of service.

@@ -346,8 +346,11 @@ async fn apply_ends_a_cancelled_update_of_another_cluster_once_that_is_stopped()
     assert!(message.contains("rename the cluster prod") && message.contains("stop them"), "{message}");
 
     set_instance_states(&original, InstanceState::Stopped);
+    original.world.with(|w| (0..4).for_each(|n| w.shutdown(n)));
     let ended = apply(2).await;
     assert_eq!(copy.read().await.verdict(), "cancelled", "{ended:?}");
+    let status = copy.read().await.status();
+    assert!(status["notices"][0]["remedy"].to_string().contains("leave it stopped"), "{status}");
 }
 
 /// The cluster may need one of the stopped instances for its quorum. Its event store is a separate one.

@@ -5,8 +5,8 @@
 
 use super::DecisionContext;
 use crate::domain::owner::Owner;
-use crate::domain::reason::Code;
-use crate::event::{Event, Hook, HookSkipped};
+use crate::domain::reason::{CLUSTER_DIFFERS, Code};
+use crate::event::{Event, Hook, HookSkipped, StepDelayed};
 use crate::lifecycle::action::Call;
 use crate::lifecycle::audit::Violation;
 use crate::lifecycle::steps::{Proposal, answer_pending_command};
@@ -36,11 +36,17 @@ impl DecisionContext<'_> {
             return Some(Decision::record_event(answer));
         }
         // The worker of a running cluster may share this event store, and still need the update to bring a node back.
+        let id = self.observed.update;
         if self.state.cancelled.is_some() && other.is_stopped {
+            // The result must not simply advise starting the instances, so the history needs the cause.
+            let is_recorded = self.state.delayed.as_ref().is_some_and(|delay| delay.reason == CLUSTER_DIFFERS);
+            if !is_recorded {
+                let waiting = self.waiting(None, Code::CLUSTER_DIFFERS, other.found(id), true);
+                return Some(Decision::record(StepDelayed::from(waiting)));
+            }
             return self.end_without_calls(Code::CLUSTER_DIFFERS, "it belongs to another cluster");
         }
 
-        let id = self.observed.update;
         Some(self.unmet(None, Code::CLUSTER_DIFFERS, other.found(id), other.remedy(id, &request.cluster)))
     }
 

@@ -79,7 +79,7 @@ impl Bug {
 
     /// A new heartbeat of the second worker, which the session of an `apply` believes that it has read.
     pub fn invents_heartbeat(self, ports: &FaultyPorts, stream: &StreamName) -> Option<StoredEvent> {
-        if self != Bug::FollowsADeadWorker || !ports.process.is_session {
+        if self != Bug::FollowsADeadWorker || !ports.process.is_session || stream.as_str() != "updateWorker-w2" {
             return None;
         }
 
@@ -92,7 +92,7 @@ impl Bug {
             data: json!({ "worker": "w2", "incarnation": Uuid::nil(), "clusters": ["prod"], "toolVersion": "" }),
             metadata: json!({}),
             is_json: true,
-            created: jiff::Timestamp::UNIX_EPOCH,
+            created: jiff::Timestamp::MAX,
         })
     }
 

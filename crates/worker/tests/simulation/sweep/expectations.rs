@@ -31,8 +31,8 @@ impl Case {
             let has_failed = played.verdict == "UpdateFailed instanceForgotten";
             ensure(has_failed || !self.is_undisturbed(), played, "a failure with instanceForgotten")
         } else if setup.open {
-            let is_rejected = played.trace.contains("storeOpen") || self.is_steered();
-            ensure(is_rejected && played.stops.iter().all(|stops| *stops == 0), played, "a rejection with storeOpen")
+            let is_rejected = played.verdict == "UpdateRejected" || self.is_steered();
+            ensure(is_rejected && played.stops.iter().all(|stops| *stops == 0), played, "a rejection")
         } else if setup.unconfirmed {
             let has_failed = played.verdict == "UpdateFailed catchUpUnconfirmed";
             ensure(has_failed || !self.is_undisturbed(), played, "a failure with catchUpUnconfirmed")
