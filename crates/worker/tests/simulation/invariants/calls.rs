@@ -174,7 +174,7 @@ impl Checker {
             self.nodes[n].stop_called = None;
         }
 
-        self.check_fencing_tag(now, &history, n, update, call);
+        self.check_fencing_tag(w, &history, n, update, call);
         self.check_capacity(w, &history, n, call);
     }
 

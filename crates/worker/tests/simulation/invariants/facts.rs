@@ -82,7 +82,7 @@ impl Checker {
     }
 
     /// Whether node `n` is back, and its cancelled update has parked while the workers cannot reach a voter.
-    fn is_catch_up_unconfirmable(&self, w: &World, update: Uuid, n: usize) -> bool {
+    pub(super) fn is_catch_up_unconfirmable(&self, w: &World, update: Uuid, n: usize) -> bool {
         let history = &self.histories[&update];
         let is_cancelled = history.iter().any(|e| e.kind == "CancelRequested");
         let has_parked = history.iter().any(|e| e.kind == "UpdateParked" && e.text("code") == "voterNotReady");

@@ -21,7 +21,8 @@ fn is_recorded_as_down(history: &[Entry], node: &str) -> bool {
 impl Checker {
     /// Checks the fencing tag: a stop requires this update's tag, another update's tag is never overwritten, and tags
     /// do not change while the node is out of service.
-    pub(super) fn check_fencing_tag(&mut self, now: Duration, history: &[Entry], n: usize, update: Uuid, call: &Call) {
+    pub(super) fn check_fencing_tag(&mut self, w: &World, history: &[Entry], n: usize, update: Uuid, call: &Call) {
+        let now = w.now();
         let is_noticed = |since: Option<Duration>| since.is_some_and(|at| now.saturating_sub(at) >= EC2_NOTICED_WITHIN);
         if matches!(call, Call::StopInstance { .. }) && is_noticed(self.nodes[n].unfenced_since) {
             self.violation("fence", now, format!("{call}: it does not carry the tag of {}", short(update)));
@@ -37,7 +38,8 @@ impl Checker {
         }
 
         let is_given_up = n >= self.voters && !self.nodes[n].out_by_update && may_give_up(history);
-        if is_recorded_as_down(history, &self.names[n]) && !is_given_up {
+        let is_released = matches!(call, Call::Untag { .. }) && self.is_catch_up_unconfirmable(w, update, n);
+        if is_recorded_as_down(history, &self.names[n]) && !is_given_up && !is_released {
             self.violation("fence", now, format!("{call}: {} is out of service", self.names[n]));
         }
     }
