@@ -83,7 +83,7 @@ impl Checker {
 
     /// Whether node `n` is back, and its cancelled update has parked while the workers cannot reach a voter.
     pub(super) fn is_catch_up_unconfirmable(&self, w: &World, update: Uuid, n: usize) -> bool {
-        let history = &self.histories[&update];
+        let Some(history) = self.histories.get(&update) else { return false };
         let is_cancelled = history.iter().any(|e| e.kind == "CancelRequested");
         let has_parked = history.iter().any(|e| e.kind == "UpdateParked" && e.text("code") == "voterNotReady");
         let has_unreachable_voter = (0..self.voters).any(|m| self.lasting.contains(&LastingFault::Unreachable(m)));
