@@ -175,9 +175,13 @@ fn create_world(seed: u64) -> SimWorld {
     SimWorld::new(world)
 }
 
-/// Copies the updates and their admissions.
+/// Copies the updates and their admissions. It omits the intruder's, because this copy lacks the users and the index
+/// that would make a real one ignore it.
 async fn restore(original: &SimWorld, copy: &dyn EventLog) {
-    let is_ours = |stream: &str| stream.starts_with("clusterUpdate-") || stream.starts_with("updatedCluster-");
+    let intruders = UpdateId(crate::restriction::INTRUDERS_UPDATE).stream();
+    let is_ours = |stream: &str| {
+        stream != intruders.as_str() && (stream.starts_with("clusterUpdate-") || stream.starts_with("updatedCluster-"))
+    };
     let records: Vec<_> = original.with(|w| w.committed_from(0).filter(|r| is_ours(&r.stream)).cloned().collect());
 
     for record in records {
