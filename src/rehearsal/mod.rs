@@ -33,11 +33,11 @@ pub(crate) use external_ec2::ExternalEc2;
 pub use minimum_waits::Waits;
 pub use report::{NodeReport, Report, Writes};
 pub use side_events::{Aside, Asides};
-pub(crate) use simulated_cluster::known_faults;
 pub use simulated_cluster::{
     ACCESS_KEY_ID, CLUSTER, Ec2Source, InvalidOption, NODE_PORT, REGION, SECRET_ACCESS_KEY, START_TYPE, SimOptions,
     Stage, StageError, VERSION, world_config,
 };
+pub(crate) use simulated_cluster::{fault_outcome, known_faults};
 
 use crate::app::append::append_request;
 use crate::app::names::fresh_id;

@@ -82,8 +82,14 @@ const OVERLOAD_VCPUS: f64 = 12.0;
 
 /// The name and description of every fault.
 pub(crate) fn known_faults() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let overload = "the nodes start as m6i.4xlarge, and a leader with fewer than 12 vCPUs is slow; a canary fails";
+    let overload = "the nodes start as m6i.4xlarge, and a leader with fewer than 12 vCPUs is slow; with --canary, the \
+                    update runs, and its canary fails";
     Fault::NAMES.iter().copied().chain([(OVERLOAD, overload)])
+}
+
+/// How a rehearsal with this fault ends, without further options.
+pub(crate) fn fault_outcome(name: &str) -> &'static str {
+    if name == OVERLOAD { "rejected typeTooSmall" } else { Fault::ends(name) }
 }
 
 impl SimOptions {

@@ -4,7 +4,7 @@ use clap::Args;
 
 use crate::app::names::fresh_id;
 use crate::cli::output::print::note;
-use crate::rehearsal::known_faults;
+use crate::rehearsal::{fault_outcome, known_faults};
 use crate::sim::model::Fault;
 use crate::views::screen::Screen;
 
@@ -18,7 +18,7 @@ pub(crate) struct GroupArgs {
 
 /// Formats the table for `--fault list`: each fault, the update's expected outcome, and a description.
 pub(crate) fn faults() -> Screen {
-    let rows = known_faults().map(|(name, what)| vec![name, Fault::ends(name), what]);
+    let rows = known_faults().map(|(name, what)| vec![name, fault_outcome(name), what]);
     Screen::of_table(&["FAULT", "OUTCOME", "DESCRIPTION"], rows)
 }
 
