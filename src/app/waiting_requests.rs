@@ -7,7 +7,6 @@ use crate::app::admissions::recent_admissions;
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::unfinished::unfinished_update;
-use crate::codec::CheckpointMoved;
 use crate::codec::access::not_listed;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::Code;
@@ -16,7 +15,7 @@ use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::checkpoint::{Checkpoint, is_initialised};
 use crate::store::requests::is_trusted;
-use crate::store::waiting::{Candidates, candidates, is_found, precedes};
+use crate::store::waiting::{Candidates, candidates, is_found, is_passed};
 use crate::views::notice::Notice;
 use crate::views::trouble::LiveObservations;
 use crate::views::update_notices::queued;
@@ -47,9 +46,12 @@ pub(crate) async fn unassigned_requests(
         }
     };
 
+    let ignored_until = checkpoint.ignored_until(log.has_users().await);
     let mut waiting = Vec::new();
     for tracked in waiting_among(found, log, clock, clusters, warn).await? {
-        if !is_passed(log, &checkpoint, &tracked).await? {
+        if let Some(cluster) = tracked.cluster()
+            && !is_passed(log, tracked.update, cluster, ignored_until).await?
+        {
             waiting.push(tracked);
         }
     }
@@ -87,15 +89,6 @@ pub(crate) async fn waiting_among(
         }
     }
     Ok(waiting)
-}
-
-/// Whether an earlier release has passed a listed request without admitting it.
-async fn is_passed(log: &dyn EventLog, checkpoint: &CheckpointMoved, request: &Tracked) -> Result<bool, Failure> {
-    let Some(cluster) = request.cluster() else { return Ok(false) };
-    if !precedes(log, request.update, checkpoint.ignored_until(log.has_users().await)).await? {
-        return Ok(false);
-    }
-    Ok(recent_admissions(log, cluster, 1).await?.active != Some(request.update))
 }
 
 /// The cluster's unfinished update or earlier request, if it precedes a `request` that still waits for a worker.

@@ -10,6 +10,7 @@ use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId};
 use crate::index;
 use crate::offer::offered;
 use crate::ports::{EventLog, Feed, Position, ReadError, StartFrom, StoredEvent};
+use crate::reads::recent_admissions;
 
 /// The time limit for reading `$all` from the checkpoint. Workers advance that, so there is usually little to read.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -100,8 +101,21 @@ fn track_request(requests: &mut Vec<UpdateId>, event: &StoredEvent) {
     }
 }
 
+/// Whether an earlier release has passed a request without admitting it. See [`CheckpointMoved::ignored_until`].
+pub async fn is_passed(
+    log: &dyn EventLog,
+    update: UpdateId,
+    cluster: &ClusterName,
+    ignored_until: Position,
+) -> Result<bool, ReadError> {
+    if !precedes(log, update, ignored_until).await? {
+        return Ok(false);
+    }
+    Ok(recent_admissions(log, cluster).await?.active != Some(update))
+}
+
 /// Whether a request precedes a position of `$all`.
-pub async fn precedes(log: &dyn EventLog, update: UpdateId, position: Position) -> Result<bool, ReadError> {
+async fn precedes(log: &dyn EventLog, update: UpdateId, position: Position) -> Result<bool, ReadError> {
     if position == Position::START {
         return Ok(false);
     }

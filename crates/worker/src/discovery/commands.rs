@@ -28,7 +28,7 @@ use crate::plan::ResolvedSpec;
 use crate::ports::{Expected, Position};
 use crate::store::reads::{UNTIMED, fold_aggregate, recent_admissions};
 use crate::store::requests::is_trusted;
-use crate::store::waiting::precedes;
+use crate::store::waiting::is_passed;
 use crate::supersede::{AdmissionDecision, decide_admission};
 use crate::survey::first_gossip;
 use crate::update::Update;
@@ -243,7 +243,9 @@ impl PendingCommand {
         let state = folded.state();
         let cluster = &request.cluster;
 
-        if self.is_too_early(worker, cluster).await? {
+        if let Origin::Index { ignored_until } = self.origin
+            && is_passed(&*worker.log, update, cluster, ignored_until).await?
+        {
             return Ok(CommandProgress::Settled);
         }
         let Some(Admitting { commands, signal }) = &self.admitting else { return Ok(CommandProgress::Unassigned) };
@@ -283,15 +285,6 @@ impl PendingCommand {
         };
         tracing::error!(%update, %cluster, why = reason.found, "cannot admit the update: the event store refused a required read or write");
         reject(worker, update, state, vec![reason]).await
-    }
-
-    /// Whether an earlier release has passed the request without admitting it.
-    async fn is_too_early(&self, worker: &Worker, cluster: &ClusterName) -> Result<bool, StoreFailure> {
-        let Origin::Index { ignored_until } = self.origin else { return Ok(false) };
-        if !precedes(&*worker.log, self.update, ignored_until).await? {
-            return Ok(false);
-        }
-        Ok(recent_admissions(&*worker.log, cluster).await?.active != Some(self.update))
     }
 }
 
