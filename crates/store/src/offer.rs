@@ -1,5 +1,5 @@
 //! The ID that an event store with users offers, so that any client can start an update with one append. A request
-//! under that ID counts as listed. Whoever finds it lists it, and only then replaces the offer.
+//! under that ID counts as listed. The process that finds it lists it, and only then replaces the offer.
 
 use crate::codec::access::{decode_offer, encode_offer};
 use crate::domain::ids::{NEXT_STREAM, Revision, StreamName, UpdateId};
@@ -15,7 +15,7 @@ pub async fn offered(log: &dyn EventLog) -> Result<Option<UpdateId>, ReadError> 
 
 /// Offers `fresh`, unless the present offer is still usable. Returns the ID that is now on offer.
 ///
-/// `fresh` must be random, because whoever predicts it can begin an append before the lock.
+/// `fresh` must be random, because a client that predicts it can begin an append before the lock.
 ///
 /// # Errors
 /// Returns a conflict if another process has replaced the offer meanwhile.

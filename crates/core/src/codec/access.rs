@@ -179,7 +179,7 @@ impl Opening {
     pub fn found(self, cluster: &ClusterName) -> String {
         match self {
             Self::NoUsers => {
-                format!("the event store has no users, so whoever can reach it can control the updates of {cluster}")
+                format!("the event store has no users, so any client can control the updates of {cluster}")
             }
             Self::History | Self::NoLocks => {
                 format!("write access is not restricted, so any database user may control the updates of {cluster}")
