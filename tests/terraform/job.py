@@ -308,6 +308,13 @@ class JobTest(unittest.TestCase):
     def start(self, document: object) -> str:
         return self.aws.start_execution(self.module.arn, json.dumps(document))
 
+    def stop(self, execution: str) -> str:
+        """Returns the execution that the stop starts."""
+        before = self.executions()
+        self.aws.states.stop_execution(executionArn=execution)
+        [started] = set(self.executions()) - set(before)
+        return started
+
     def status(self, execution: str) -> str:
         return self.aws.states.describe_execution(executionArn=execution)["status"]
 
@@ -737,13 +744,6 @@ class Failures(JobTest):
 
 
 class Stops(JobTest):
-    def stop(self, execution: str) -> str:
-        """Returns the execution that the stop starts."""
-        before = self.executions()
-        self.aws.states.stop_execution(executionArn=execution)
-        [started] = set(self.executions()) - set(before)
-        return started
-
     def test_a_stopped_execution_is_recovered_after_its_task_is_killed(self) -> None:
         execution = self.start(resize(LARGER))
         task = self.task_with_node_down(execution)
@@ -853,8 +853,32 @@ class Triggers(JobTest):
         self.assert_updates()
 
     def test_a_refused_alarm_that_cannot_be_read_is_not_repeated(self) -> None:
-        self.aws.may_describe_alarms = False
+        self.aws.may_read = False
         self.assertIn("DescribeAlarms failed with", self.expect(self.fire("memory"), "Refused")["cause"])
+
+    def test_a_stopped_alarm_is_recovered_unless_it_is_known_to_be_waiting(self) -> None:
+        ended = threading.Event()
+        self.addCleanup(ended.set)
+        self.aws.during_delay = ended.wait
+
+        def stop_during_delay(*faults: Fault) -> str:
+            self.aws.faults = list(faults)
+            self.aws.delays.clear()
+            execution = self.fire("memory")
+            self.wait_until(lambda: self.aws.delays)
+            return self.stop(execution)
+
+        self.expect(stop_during_delay(), "SUCCEEDED", tasks=0)
+        # A task that has died may have left a node down.
+        self.expect(stop_during_delay(Fault(exit_code=137)), "SUCCEEDED")
+        self.assertIn("--recover", self.aws.tasks[-1].arguments)
+        self.aws.may_read = False
+        self.expect(stop_during_delay(), "SUCCEEDED")
+        self.assertIn("--recover", self.aws.tasks[-1].arguments)
+
+        policy = self.aws.iam.get_role_policy(RoleName=f"{NAME}-state-machine", PolicyName="run-task")["PolicyDocument"]
+        [reads] = (one for one in policy["Statement"] if one["Action"] == ["states:GetExecutionHistory"])
+        self.assertEqual(reads["Resource"], [f"{self.executions()[0].rpartition(':')[0]}:*"])
 
     def test_a_trigger_can_waive_a_check(self) -> None:
         instances = [one["InstanceId"] for one in self.judge.instances()]

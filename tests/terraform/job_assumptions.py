@@ -33,7 +33,6 @@ import uuid
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import boto3
@@ -52,12 +51,16 @@ from moto.moto_server.werkzeug_app import DomainDispatcherApplication
 from moto.stepfunctions.parser.api import HistoryEventType
 from moto.stepfunctions.parser.asl.component.common.error_name.error_name import ErrorName
 from moto.stepfunctions.parser.asl.component.common.error_name.failure_event import FailureEvent, FailureEventException
-from moto.stepfunctions.parser.asl.component.state.exec.state_task.service import state_task_service_aws_sdk
+from moto.stepfunctions.parser.asl.component.state.exec.state_task.service.state_task_service_aws_sdk import (
+    StateTaskServiceAwsSdk,
+)
 from moto.stepfunctions.parser.asl.component.state.exec.state_task.service.state_task_service_ecs import (
     StateTaskServiceEcs,
 )
 from moto.stepfunctions.parser.asl.component.state.wait.wait_function.wait_function import WaitFunction
 from moto.stepfunctions.parser.asl.eval.environment import Environment
+from moto.stepfunctions.parser.asl.eval.program_state import ProgramStopped
+from moto.stepfunctions.parser.asl.utils import json_path
 from moto.stepfunctions.parser.backend.execution import BaseExecutionWorkerCommunication, Execution
 from moto.stepfunctions.parser.models import StepFunctionsParserBackend
 from moto.stepfunctions.responses import StepFunctionResponse
@@ -119,11 +122,6 @@ def state_error(env: Environment, error: str, cause: str) -> Exception:
     return FailureEventException(FailureEvent(env, ErrorName(error), HistoryEventType.TaskFailed, details))
 
 
-def deny(**_: object) -> None:
-    response = {"Error": {"Message": "denied"}, "ResponseMetadata": {"HTTPStatusCode": 403, "RequestId": "1"}}
-    raise ClientError(response, "DescribeAlarms")
-
-
 def patch_cbor() -> None:
     """Terraform calls CloudWatch with the protocol rpc-v2-cbor, which moto lacks. This converts it to and from JSON."""
     dispatch = DomainDispatcherApplication.__call__
@@ -158,6 +156,27 @@ def patch_execution_names() -> None:
     StepFunctionsParserBackend.start_execution = lambda backend, arn, name, text: start(
         backend, arn, name or str(uuid.uuid4()), text
     )
+
+
+def patch_execution_history() -> None:
+    """`reverseOrder` and `maxResults` select the latest events, and a stop is recorded as ExecutionAborted.
+
+    API reference of Step Functions, GetExecutionHistory and HistoryEvent.
+    """
+    read = StepFunctionResponse.get_execution_history
+
+    def get_execution_history(request: StepFunctionResponse) -> ActionResult:
+        events = list(read(request).result["events"])
+        execution = request.stepfunction_backend.describe_execution(request._get_param("executionArn"))
+        # moto records it only once the current state has returned.
+        is_stopped = isinstance(execution.exec_worker.env.program_state(), ProgramStopped)
+        if is_stopped and events[-1]["type"] != "ExecutionAborted":
+            events.append({"id": len(events) + 1, "type": "ExecutionAborted", "timestamp": events[-1]["timestamp"]})
+        if request._get_param("reverseOrder"):
+            events.reverse()
+        return ActionResult({"events": events[: request._get_param("maxResults")]})
+
+    StepFunctionResponse.get_execution_history = get_execution_history
 
 
 def patch_describe_alarms() -> None:
@@ -218,8 +237,8 @@ class Aws:
         # The seconds that each Wait state asked for, and what the test does instead of waiting.
         self.delays: list[int] = []
         self.during_delay: Callable[[], object] = lambda: None
-        # Whether the state machine may call DescribeAlarms.
-        self.may_describe_alarms = True
+        # Whether the state machine may call DescribeAlarms and GetExecutionHistory.
+        self.may_read = True
 
     def patch(self) -> None:
         default_user_config["stepfunctions"] = {"execute_state_machine": True}
@@ -230,6 +249,10 @@ class Aws:
         # On Fargate, a container needs no memory limit of its own.
         EC2ContainerServiceBackend._calculate_task_resource_requirements = staticmethod(lambda _: {})
 
+        # A path without a filter gives one value, whereas moto gives a list for a path such as $.a[0].b.
+        # https://github.com/awsdocs/aws-step-functions-developer-guide, doc_source/amazon-states-language-paths.md
+        json_path._is_singleton_array_access = lambda path: "?" not in path
+
         StateTaskServiceEcs._eval_service_task = lambda state, env, normalised_parameters, **_: env.stack.append(
             self.run_task(state, env, normalised_parameters)
         )
@@ -237,10 +260,12 @@ class Aws:
         WaitFunction._wait_interval = lambda _, env, wait_seconds: self.delay(wait_seconds)
         Rule.send_to_targets = lambda rule, event: self.deliver(rule, event)
 
-        # https://github.com/awsdocs/aws-step-functions-developer-guide, doc_source/supported-services-awssdk.md
-        state_task_service_aws_sdk.boto_client_for = lambda service, **_: self.sdk_client(service)
+        StateTaskServiceAwsSdk._eval_service_task = lambda state, env, normalised_parameters, **_: env.stack.append(
+            self.call_api(state, normalised_parameters)
+        )
         patch_cbor()
         patch_execution_names()
+        patch_execution_history()
         patch_describe_alarms()
         patch_filter_log_events()
 
@@ -260,12 +285,23 @@ class Aws:
         BaseExecutionWorkerCommunication.terminated = report_end
         Execution.stop = stop_with_task
 
-    def sdk_client(self, service: str) -> object:
-        """The client with which a state calls an API."""
-        assert service == "cloudwatch", service
-        if self.may_describe_alarms:
-            return self.cloudwatch
-        return SimpleNamespace(describe_alarms=deny)
+    def call_api(self, state: StateTaskServiceAwsSdk, parameters: Json) -> Json:
+        """Step Functions capitalises the keys of each request and response.
+
+        https://github.com/awsdocs/aws-step-functions-developer-guide, doc_source/supported-services-awssdk.md
+        """
+        client = {"cloudwatch": self.cloudwatch, "sfn": self.states}[state.resource.api_name]
+        method = state._get_boto_service_action()
+        operation = client.meta.service_model.operation_model(client.meta.method_to_api_mapping[method])
+        if not self.may_read:
+            denial = {"Error": {"Message": "denied"}, "ResponseMetadata": {"HTTPStatusCode": 403, "RequestId": "1"}}
+            raise ClientError(denial, operation.name)
+
+        state._to_boto_request(parameters, operation.input_shape)
+        response = getattr(client, method)(**parameters)
+        del response["ResponseMetadata"]
+        state._from_boto_response(response, operation.output_shape)
+        return json.loads(json.dumps(response, default=str))
 
     def tasks_of(self, execution: str) -> list[Task]:
         return [task for task in self.tasks if task.execution == execution]

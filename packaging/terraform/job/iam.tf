@@ -39,8 +39,16 @@ locals {
     { Sid = "DecryptSecrets", Action = ["kms:Decrypt"], Resource = var.secret_kms_key_arns },
   ]
 
-  # CloudWatch describes a composite alarm only to a role that may describe every alarm.
-  read_alarms = length(local.alarms) > 0 ? [{ Effect = "Allow", Action = ["cloudwatch:DescribeAlarms"], Resource = ["*"] }] : []
+  alarm_statements = length(local.alarms) == 0 ? [] : [
+    # CloudWatch describes a composite alarm only to a role that may describe every alarm.
+    { Effect = "Allow", Action = ["cloudwatch:DescribeAlarms"], Resource = ["*"] },
+    # The history shows whether a stopped execution was only waiting.
+    {
+      Effect   = "Allow"
+      Action   = ["states:GetExecutionHistory"]
+      Resource = ["arn:${local.partition}:states:${local.scope}:execution:${var.name}:*"]
+    },
+  ]
 }
 
 # The role with which ECS launches the task.
@@ -74,7 +82,7 @@ resource "aws_iam_role_policy" "state_machine" {
 
   policy = jsonencode({
     Version = "2012-10-17"
-    Statement = concat(local.read_alarms, [
+    Statement = concat(local.alarm_statements, [
       {
         Effect    = "Allow"
         Action    = ["ecs:RunTask"]

@@ -48,6 +48,8 @@ locals {
       "$.detail.input", "$.stopped.command", "$.stopped.recover", "$.stopped.source", "$.ended.Cause",
       "$.ended.task.StoppedReason", "$.ended.task.Containers[0]", "$.ended.containers[0].ExitCode",
       "$.alarm", "$.refusals", "$.firing.MetricAlarms[0]", "$.firing.CompositeAlarms[0]",
+      "$.stopped.alarm", "$.detail.executionArn", "$.Events[0].Type",
+      "$.Events[1].StateEnteredEventDetails.Name", "$.Events[2].StateEnteredEventDetails.Name",
     ] : path => { Variable = path, IsPresent = true }
   }
   has_string = { for path, exists in local.has : path => { And = [exists, { Variable = path, IsString = true }] } }
@@ -138,15 +140,43 @@ locals {
     }
     ParseStoppedInput = {
       Type       = "Pass"
-      Parameters = { "stopped.$" = "States.StringToJson($.detail.input)" }
+      Parameters = { "stopped.$" = "States.StringToJson($.detail.input)", "detail.$" = "$.detail" }
       Next       = "NeedsRecovery"
     }
     NeedsRecovery = {
       Type = "Choice"
-      Choices = [{
-        Or   = [local.has["$.stopped.command"], local.has["$.stopped.recover"], local.has["$.stopped.source"]]
-        Next = "NoRecovery"
-      }]
+      Choices = [
+        { Or = [local.has["$.stopped.command"], local.has["$.stopped.recover"], local.has["$.stopped.source"]], Next = "NoRecovery" },
+        { And = [local.has["$.stopped.alarm"], local.has["$.detail.executionArn"]], Next = "ReadStoppedHistory" },
+      ]
+      Default = "PrepareRecovery"
+    }
+
+    # A refused alarm has no task while it waits, and a recovery would pause the update for which it waits.
+    ReadStoppedHistory = {
+      Type     = "Task"
+      Resource = "arn:${local.partition}:states:::aws-sdk:sfn:getExecutionHistory"
+      Parameters = {
+        "ExecutionArn.$"     = "$.detail.executionArn"
+        ReverseOrder         = true
+        MaxResults           = 3
+        IncludeExecutionData = false
+      }
+      Catch = [{ ErrorEquals = ["States.ALL"], Next = "PrepareRecovery" }]
+      Next  = "WasWaiting"
+    }
+    # The wait's own end may be recorded between its start and the execution's end.
+    WasWaiting = {
+      Type = "Choice"
+      Choices = [
+        for name in ["$.Events[1].StateEnteredEventDetails.Name", "$.Events[2].StateEnteredEventDetails.Name"] : {
+          And = [
+            local.has["$.Events[0].Type"], { Variable = "$.Events[0].Type", StringEquals = "ExecutionAborted" },
+            local.has[name], { Variable = name, StringEquals = "AlarmDelay" },
+          ]
+          Next = "NoRecovery"
+        }
+      ]
       Default = "PrepareRecovery"
     }
     NoRecovery = { Type = "Succeed" }
