@@ -53,7 +53,8 @@ pub(crate) async fn plan_follow_up(
     plan
 }
 
-async fn build_plan(
+/// Like [`make_plan`]. `replacement` selects the remedy for a busy cluster.
+pub(crate) async fn build_plan(
     submission: &Submission,
     replacement: Replacement,
     commands: &KnownCommands,

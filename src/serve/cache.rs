@@ -1,7 +1,7 @@
 //! Caches the updates of the configured clusters. The cache is refreshed only while clients request it.
 //!
 //! Running updates and each cluster's latest update are kept with their full history, and read incrementally. Older
-//! updates never change, so only their summaries are kept.
+//! updates never change, so only their summaries are kept, except for two that may still need an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use futures::StreamExt;
 use futures::future::{join, join_all, join4};
 use serde::Serialize;
 
+use super::attention::Outline;
 use super::on_demand::{OnDemand, Publisher, on_demand};
 use crate::app::admissions::admissions_without_leader;
 use crate::codec::{Admissions, written_at};
@@ -21,13 +22,14 @@ use crate::domain::time::Moment;
 use crate::domain::words::count;
 use crate::event::{Operation, Reason};
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::freeze::read_freeze;
 use crate::store::reads::{is_deleted, read_all, read_update};
 use crate::store::status::{Intervals, Scope, StatusReader, read_without_leader};
 use crate::store::tracked::{Tracked, read_many};
 use crate::update::Warning;
 use crate::views::progress::Progress;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
-use crate::worker::{AwsEvent, Freeze, events_of_aws, frozen, heir};
+use crate::worker::{AwsEvent, Freeze, events_of_aws, heir};
 
 /// Minimum interval between refreshes, regardless of the number of clients.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -80,10 +82,16 @@ pub(super) struct Summary {
     /// The reasons for a rejection.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<Reason>,
+    #[serde(skip)]
+    pub outline: Arc<Outline>,
 }
 
 impl Summary {
-    pub fn of(cluster: &ClusterName, overview: Progress) -> Self {
+    pub fn of(cluster: &ClusterName, tracked: &Tracked, clock: &dyn Clock) -> Self {
+        Self::with_progress(cluster, tracked, tracked.progress(clock))
+    }
+
+    fn with_progress(cluster: &ClusterName, tracked: &Tracked, overview: Progress) -> Self {
         Self {
             update: overview.update,
             cluster: cluster.clone(),
@@ -102,6 +110,7 @@ impl Summary {
             elections: overview.elections,
             not_running: overview.not_running,
             reasons: overview.reasons,
+            outline: Arc::new(Outline::of(tracked)),
         }
     }
 
@@ -109,11 +118,11 @@ impl Summary {
         if tracked.is_empty() {
             return Self::unreadable(cluster, tracked.update, DELETED.to_owned(), clock);
         }
-        Self::of(cluster, tracked.progress(clock))
+        Self::of(cluster, tracked, clock)
     }
 
     fn unreadable(cluster: &ClusterName, update: UpdateId, why: String, clock: &dyn Clock) -> Self {
-        let empty = Self::of(cluster, Tracked::empty(update).progress(clock));
+        let empty = Self::of(cluster, &Tracked::empty(update), clock);
         Self { verdict: UNREADABLE, state: UNREADABLE, standing: UNREADABLE, why: Some(why), ..empty }
     }
 }
@@ -168,8 +177,12 @@ pub(super) struct ClusterUpdates {
     pub loaded: BTreeMap<UpdateId, LoadedUpdate>,
     /// Summaries of the older updates that have been read so far.
     pub ended: BTreeMap<UpdateId, Arc<Summary>>,
+    /// Those of the older updates that are the latest with a plan, or the latest that selected a node.
+    earlier: BTreeMap<UpdateId, LoadedUpdate>,
     /// The change freeze that is in effect.
     pub frozen: Option<Freeze>,
+    /// The revision of its event.
+    pub freeze_revision: Option<Revision>,
     /// AWS scheduled events for the cluster's instances.
     pub scheduled_events: Vec<AwsEvent>,
     /// The error of the last refresh, if it failed.
@@ -185,6 +198,26 @@ impl ClusterUpdates {
             Some(active) => self.loaded.get(&active),
             None => self.order.iter().rev().find_map(|id| self.loaded.get(id)),
         }
+    }
+
+    /// Returns the latest update that `matches`, if its history is kept.
+    pub fn latest_with(&self, matches: fn(&Outline) -> bool) -> Option<&LoadedUpdate> {
+        let id = self.find_latest(matches)?;
+        self.loaded.get(&id).or_else(|| self.earlier.get(&id))
+    }
+
+    /// Searches back to the first update that has not been read yet.
+    fn find_latest(&self, matches: fn(&Outline) -> bool) -> Option<UpdateId> {
+        for id in self.order.iter().rev() {
+            let is_match = match self.loaded.get(id) {
+                Some(loaded) => matches(&Outline::of(&loaded.tracked)),
+                None => matches(&self.ended.get(id)?.outline),
+            };
+            if is_match {
+                return Some(*id);
+            }
+        }
+        None
     }
 
     /// Whether every update has been read.
@@ -205,7 +238,7 @@ impl ClusterUpdates {
         clock: &'a dyn Clock,
     ) -> impl Iterator<Item = Summary> + 'a {
         self.order.iter().rev().filter_map(move |id| match self.loaded.get(id) {
-            Some(loaded) => Some(Summary::of(cluster, loaded.status(None, clock).progress)),
+            Some(loaded) => Some(Summary::with_progress(cluster, &loaded.tracked, loaded.status(None, clock).progress)),
             None => self.ended.get(id).map(|ended| Summary::clone(ended)),
         })
     }
@@ -250,6 +283,8 @@ struct ClusterReader {
     read: Option<Moment>,
     /// When the current run of failed refreshes began.
     failing_since: Option<Moment>,
+    /// The last admission event when the earlier updates were read.
+    earlier_as_of: Option<Revision>,
 }
 
 /// Starts the task that refreshes the cache. It reads nothing until a client requests a snapshot.
@@ -266,6 +301,7 @@ pub(super) fn spawn(
         updates: ClusterUpdates::default(),
         read: None,
         failing_since: None,
+        earlier_as_of: None,
     };
     let clusters = config.clusters.keys().map(reader_of).collect();
     let reader = CacheReader { context: ReadContext { scope: config.scope(), me, log, clock }, clusters };
@@ -370,7 +406,7 @@ impl ClusterReader {
         let stream = self.name.admission_stream();
         let running = self.updates.loaded.values().filter(|loaded| !loaded.has_ended()).cloned().collect();
         let name = self.name.clone();
-        let frozen = frozen(&*context.log, &name, context.clock.wall());
+        let frozen = read_freeze(&*context.log, &name, context.clock.wall());
         let scheduled_events = events_of_aws(&*context.log, &name, context.clock.wall());
         let (admitted, caught_up, frozen, scheduled_events) =
             join4(read_all(&*context.log, &stream, next), self.catch_up(running, context), frozen, scheduled_events)
@@ -379,7 +415,7 @@ impl ClusterReader {
         self.admissions.read_on(&admitted?);
         let latest = self.latest_kept(context).await?;
         caught_up?;
-        self.updates.frozen = frozen?;
+        (self.updates.freeze_revision, self.updates.frozen) = frozen?.unzip();
         // A user who cannot read the AWS events can still see the updates.
         self.updates.scheduled_events = scheduled_events.unwrap_or_default();
 
@@ -398,7 +434,34 @@ impl ClusterReader {
         self.evict_all_but(&kept, &*context.clock);
         let missing = kept.into_iter().filter(|id| !self.updates.loaded.contains_key(id));
         let unread = missing.map(|id| LoadedUpdate::of(Tracked::empty(id), &context.scope)).collect();
-        self.catch_up(unread, context).await
+        self.catch_up(unread, context).await?;
+        self.read_earlier(context).await
+    }
+
+    /// Reads the older updates that may still need an operator. Their status changes only when an update is admitted or
+    /// released.
+    async fn read_earlier(&mut self, context: &ReadContext) -> Result<(), ReadError> {
+        let planned = self.updates.find_latest(|outline| outline.has_plan);
+        let started = self.updates.find_latest(|outline| outline.has_selected_a_node);
+        let mut wanted = BTreeSet::from_iter(planned.into_iter().chain(started));
+        wanted.retain(|id| !self.updates.loaded.contains_key(id));
+        if self.earlier_as_of == self.admissions.last && self.updates.earlier.keys().eq(&wanted) {
+            return Ok(());
+        }
+
+        let mut earlier = BTreeMap::new();
+        for id in wanted {
+            let empty = LoadedUpdate::of(Tracked::empty(id), &context.scope);
+            let loaded = match context.catch_up(empty.clone()).await {
+                // Its stream has been deleted since its summary was read.
+                Err(ReadError::Refused { .. }) => empty,
+                read => read?,
+            };
+            earlier.insert(id, loaded);
+        }
+        self.updates.earlier = earlier;
+        self.earlier_as_of = self.admissions.last;
+        Ok(())
     }
 
     /// Drops the history of each update that is not in `kept`, and leaves its summary if it was admitted. An update

@@ -3,8 +3,9 @@
 use super::rollback_steps::RollbackStep;
 use super::steer::SteeringCommand;
 use crate::domain::ids::NodeName;
+use crate::domain::reason::INSTANCE_TYPE;
 use crate::event::{Gate, NodeResult, Operation, Role};
-use crate::lifecycle::state::{NodeUpdate, State, Step};
+use crate::lifecycle::state::{ForeignChange, NodeUpdate, State, Step};
 use crate::update::Activity;
 use crate::views::gate::Override;
 use crate::views::operation::{noun, with_arguments};
@@ -222,9 +223,25 @@ fn continuation(state: &State, node: Option<&NodeName>, context: EffectContext<'
     }
 }
 
+fn external_change_effect(change: &ForeignChange, state: &State, operation: &Operation) -> String {
+    let ForeignChange { node, what, found } = change;
+    let is_planned = state.plan.as_ref().is_some_and(|plan| plan.order.contains(node));
+    let will_be_resized =
+        *operation == Operation::Resize && is_planned && !state.is_finished(node) && !state.goes_back();
+
+    if what == INSTANCE_TYPE
+        && will_be_resized
+        && let Some(member) = state.member(node)
+        && member.new_type.as_str() != found
+    {
+        return format!("The external change of {node} to {found} will be overwritten with {}. ", member.new_type);
+    }
+    format!("The external change to {node} will be accepted. ")
+}
+
 fn resume_effect(state: &State, context: EffectContext<'_>) -> String {
     let acceptance = match &state.foreign {
-        Some(change) => format!("The external change to {} will be accepted. ", change.node),
+        Some(change) => external_change_effect(change, state, context.operation),
         None => String::new(),
     };
     let approval = if state.awaited.is_some() { "The update still needs the approval. After that: " } else { "" };

@@ -11,8 +11,9 @@ use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use super::start::cluster_list;
 use crate::app::freeze::{lift_freeze, replace_freeze};
-use crate::domain::ids::ClusterName;
+use crate::domain::ids::{ClusterName, Revision};
 use crate::ports::ReadError;
+use crate::store::freeze::read_freeze;
 use crate::worker::{Freeze, Thaw};
 
 /// The body of a freeze or thaw request.
@@ -25,6 +26,9 @@ pub(super) struct FreezeBody {
     /// The reason, which is shown for every update that the freeze blocks.
     #[serde(default)]
     why: String,
+    /// The `freezeRevision` that the caller has seen, or an empty list if it has seen no freeze. The request is then
+    /// refused if it would end or shorten another freeze.
+    seen: Option<Vec<Revision>>,
 }
 
 /// The cluster's freeze after the request.
@@ -63,6 +67,7 @@ pub(super) async fn set_or_lift(
     let log = &*server.log;
     let clock = &*server.clock;
     if !freezes {
+        refuse_if_unseen(server, &cluster, body.seen.as_deref(), clock.wall()).await?;
         lift_freeze(log, clock, &cluster, &Thaw::new(by, why)).await?;
         return Ok(Json(Frozen { frozen: None, shortened: None }));
     }
@@ -74,9 +79,34 @@ pub(super) async fn set_or_lift(
         return Err(ApiProblem::unprocessable(format!("{until} is in the past"), "use a time in the future"));
     }
 
+    refuse_if_unseen(server, &cluster, body.seen.as_deref(), until).await?;
+
     let freeze = Freeze::until(until, by, why);
     let warn =
         |error: &ReadError| tracing::warn!(%error, %cluster, "cannot read the change freeze that is being replaced");
     let shortened = replace_freeze(log, clock, &cluster, &freeze, warn).await?;
     Ok(Json(Frozen { frozen: Some(freeze), shortened }))
+}
+
+/// Refuses to make a freeze end earlier, at `new_end`, if it is not among those that the caller has `seen`.
+async fn refuse_if_unseen(
+    server: &ServerState,
+    cluster: &ClusterName,
+    seen: Option<&[Revision]>,
+    new_end: Timestamp,
+) -> Result<(), ApiProblem> {
+    let Some(seen) = seen else { return Ok(()) };
+    let Some((revision, current)) = read_freeze(&*server.log, cluster, server.clock.wall()).await? else {
+        return Ok(());
+    };
+    if seen.contains(&revision) || current.until <= new_end {
+        return Ok(());
+    }
+
+    let who = current.by.as_deref().unwrap_or("an unknown user");
+    Err(ApiProblem::new(
+        StatusCode::CONFLICT,
+        format!("nothing was changed, because {who} has frozen {cluster} meanwhile, and this would cut that short"),
+        "review the current freeze",
+    ))
 }

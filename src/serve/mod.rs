@@ -5,11 +5,13 @@
 //! the worker.
 
 mod access;
+mod attention;
 mod bookings;
 mod cache;
 mod call_metrics;
 mod effects;
 mod events;
+mod follow_up;
 mod freeze;
 mod instance_types;
 mod links;
@@ -170,7 +172,8 @@ impl ServerState {
         let clusters = config.clusters.iter().filter_map(|(name, configured)| {
             let admin = admins.get(name)?;
             let poller = poller(configured, admin.clone());
-            Some((name.clone(), nodes::watch(poller, clock.clone())))
+            let fleet = handles.get(name).map(|handle| handle.fleet.clone());
+            Some((name.clone(), nodes::watch(poller, fleet, clock.clone())))
         });
         let clusters: BTreeMap<ClusterName, OnDemand<ClusterPoll>> = clusters.collect();
 

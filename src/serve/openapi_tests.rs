@@ -7,7 +7,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::{cache, freeze, plan, problem, routes, start, steer, view};
+use super::{attention, cache, follow_up, freeze, plan, problem, routes, start, steer, view};
 use crate::event::{Operation, Reason};
 use crate::lifecycle::state::Verdict;
 use crate::update::Warning;
@@ -154,6 +154,7 @@ fn requests() -> Value {
     let mut schemas = Schemas::new(SchemaSettings::draft2020_12().for_deserialize())
         .with::<start::StartBody>("Request")
         .with::<steer::SteeringBody>("Asked")
+        .with::<follow_up::RetryPlanBody>("RetryPlanRequest")
         .with::<freeze::FreezeBody>("AskedToFreeze")
         .finish();
 
@@ -187,6 +188,7 @@ fn responses() -> Value {
         .with::<problem::ApiProblem>("Problem")
         .with::<routes::Clusters>("Clusters")
         .with::<view::ClusterView>("Cluster")
+        .with::<attention::AttentionItem>("AttentionItem")
         .with::<view::NodeView>("Node")
         .with::<view::OutOfService>("OutOfService")
         .with::<routes::Updates>("Updates")

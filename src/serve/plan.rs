@@ -1,5 +1,7 @@
 //! The API endpoint that plans an update without changing anything.
 
+use std::collections::BTreeSet;
+
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
 use axum::http::StatusCode;
@@ -10,14 +12,16 @@ use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use super::start::{StartBody, parse_body, require_configured};
 use crate::app::first_write::of_probe;
-use crate::app::plan::{PlanTarget, make_plan};
+use crate::app::plan::{PlanTarget, build_plan};
 use crate::app::queue::updates_ahead;
+use crate::app::request::Submission;
 use crate::app::sizes::Size;
-use crate::domain::ids::ClusterName;
+use crate::app::unfinished::Replacement;
+use crate::domain::ids::{ClusterName, InstanceType};
 use crate::domain::reason::Code;
 use crate::event::window::{date, next_opening};
-use crate::event::{Reason, Spec, UpdateRequested};
-use crate::plan::failed_check;
+use crate::event::{CheckOutcome, Gate, Reason, Spec, UpdateRequested};
+use crate::plan::{failed_check, find};
 use crate::views::notice::Notice;
 use crate::views::plan::{PlanView, not_yet, with_nearest_size};
 use crate::worker::neighbours;
@@ -44,6 +48,27 @@ pub(super) struct Plan {
     /// The correction of a mistyped instance size. `reasons` has only the remedies that a worker would store.
     #[serde(skip_serializing_if = "Option::is_none")]
     hint: Option<String>,
+    /// The codes of the checks that did not pass, and that can be waived.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    waivable: BTreeSet<String>,
+    /// The request's start time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_before: Option<jiff::Timestamp>,
+    /// The request's approval gates.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    gates: Vec<Gate>,
+    /// The request's fallback types.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    fallback_types: Vec<InstanceType>,
+    /// How a retry differs from what its user may expect.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub caveats: Vec<&'static str>,
+}
+
+fn waivable_checks(view: &PlanView) -> BTreeSet<String> {
+    let not_passed = view.checks.iter().filter(|check| check.outcome != Some(CheckOutcome::Passed));
+    let waivable = not_passed.filter(|check| find(&check.code).is_some_and(|known| known.waivable));
+    waivable.map(|check| check.code.clone()).collect()
 }
 
 fn size_hint(reasons: &[Reason], request: &UpdateRequested) -> Option<String> {
@@ -76,7 +101,7 @@ async fn probe_refusal(server: &ServerState, spec: &Spec, cluster: &ClusterName)
     Some(failed_check(Code::FIRST_WRITE, found))
 }
 
-/// Runs the same preflight checks against the cluster and EC2 as a worker does.
+/// Plans the request in a body.
 pub(super) async fn preview(
     server: &ServerState,
     caller: &Caller,
@@ -84,6 +109,16 @@ pub(super) async fn preview(
 ) -> Result<Json<Plan>, ApiProblem> {
     let by = caller.require(Permission::Start)?;
     let submission = parse_body(body)?.into_submission(by, &server.config)?;
+    make(server, caller, &submission, Replacement::Supersede).await.map(Json)
+}
+
+/// Runs the same preflight checks against the cluster and EC2 as a worker does.
+pub(super) async fn make(
+    server: &ServerState,
+    caller: &Caller,
+    submission: &Submission,
+    replacement: Replacement,
+) -> Result<Plan, ApiProblem> {
     caller.authorize_operation(&submission.request.spec)?;
 
     let cluster = &submission.request.cluster;
@@ -102,13 +137,19 @@ pub(super) async fn preview(
     let target = PlanTarget { cluster: handle, neighbours: &others };
     // This server is part of a running worker, so the check for a missing worker is unnecessary.
     let refusal = probe_refusal(server, &submission.request.spec, cluster);
-    let (view, sizes) = make_plan(&submission, &server.commands, target, &*server.log, &server.clock, refusal).await;
-    Ok(Json(Plan {
+    let (view, sizes) =
+        build_plan(submission, replacement, &server.commands, target, &*server.log, &server.clock, refusal).await;
+    Ok(Plan {
         sizes,
         queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,
         begins: not_yet(request, now),
         opens: openings(request, now),
         hint: size_hint(&view.reasons, request),
+        waivable: waivable_checks(&view),
+        not_before: request.not_before,
+        gates: request.gates.clone().unwrap_or_default(),
+        fallback_types: request.fallback_types.clone().unwrap_or_default(),
+        caveats: Vec::new(),
         view,
-    }))
+    })
 }

@@ -59,5 +59,5 @@ fn warn(text: &str) {
 
 fn summary(tracked: &Tracked, clock: &dyn Clock) -> Option<Summary> {
     let request = tracked.state().request.as_ref()?;
-    Some(Summary::of(&request.cluster, tracked.progress(clock)))
+    Some(Summary::of(&request.cluster, tracked, clock))
 }

@@ -22,14 +22,14 @@ use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde::{Deserialize, Serialize};
 
 use super::access::{authenticate, authenticate_scraper};
-use super::bookings::BookingView;
+use super::attention::Sources;
 use super::cache::{ClusterUpdates, Summary, UpdateCache};
 use super::permissions::{Caller, Permission};
 use super::problem::{ApiProblem, MAX_BODY_KIB};
 use super::start::StartBody;
-use super::steer::{SteeringBody, carry_out, outcome, parse_command};
+use super::steer::{SteeringBody, carry_out, parse_command};
 use super::view::{ClusterView, EventView, UpdateView};
-use super::{ServerState, events, freeze, links, metrics, nodes, page, plan, start};
+use super::{ServerState, events, follow_up, freeze, links, metrics, nodes, page, plan, start};
 use crate::app::names::{fresh_id, update_id};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
@@ -73,6 +73,7 @@ pub(super) fn router(server: Arc<ServerState>) -> Router {
         .route("/api/updates/:id/history", get(history))
         .route("/api/updates/:id/events", get(follow))
         .route("/api/updates/:id/report", get(report))
+        .route("/api/updates/:id/retry-plan", post(retry_plan))
         .route("/api/updates/:id/timeline", get(timeline))
         .route("/api/updates/:id/:command", post(steer))
         .layer(DefaultBodyLimit::max(MAX_BODY_KIB << 10))
@@ -170,18 +171,22 @@ async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Ext
     let types =
         server.instance_types.iter().map(|(name, types)| async move { (name, types.get_fresh(TYPES_TIMEOUT).await) });
     let bookings = server.bookings.get(super::cache::MAX_WAIT);
-    let ((cache, read), polls, types, bookings) =
-        tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT), join_all(types), bookings);
+    let rejected = server.rejected.get(super::cache::MAX_WAIT);
+    let ((cache, read), polls, types, bookings, rejected) =
+        tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT), join_all(types), bookings, rejected);
+    let rejected = rejected.map(|snapshot| snapshot.seen).unwrap_or_default();
     let bookings = bookings.map(|snapshot| snapshot.seen).unwrap_or_default();
 
     let unread = ClusterUpdates::default();
     let views = polls.iter().map(|(name, nodes)| {
-        let updates = cache.clusters.get(name).unwrap_or(&unread);
+        let sources = Sources {
+            cluster: name,
+            updates: cache.clusters.get(name).unwrap_or(&unread),
+            bookings: bookings.get(name).map_or(&[], Vec::as_slice),
+            unassigned: rejected.as_deref().unwrap_or_default(),
+        };
         let types = types.iter().find(|(cluster, _)| cluster == name).and_then(|(_, types)| types.as_deref());
-        let mut view = ClusterView::of(name, updates, nodes.as_deref(), types, &caller, &server.config, &*server.clock);
-        let booked = bookings.get(name).into_iter().flatten();
-        view.bookings.extend(booked.filter_map(|forecast| BookingView::of(forecast, &*server.clock)));
-        view
+        ClusterView::of(sources, nodes.as_deref(), types, &caller, &server.config, &*server.clock)
     });
 
     Json(Clusters {
@@ -259,7 +264,7 @@ async fn updates(
     for (name, booked) in bookings.iter().filter(|(name, _)| is_wanted(name)) {
         for tracked in booked.iter().map(|forecast| &forecast.tracked) {
             if summaries.iter().all(|summary| summary.update != tracked.update) {
-                summaries.push(Summary::of(name, tracked.progress(&*server.clock)));
+                summaries.push(Summary::of(name, tracked, &*server.clock));
             }
         }
     }
@@ -328,6 +333,16 @@ async fn plan(
     body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Json<plan::Plan>, ApiProblem> {
     plan::preview(&server, &caller, body).await
+}
+
+async fn retry_plan(
+    State(server): State<Arc<ServerState>>,
+    Extension(caller): Extension<Caller>,
+    path: Id,
+    body: Result<Json<follow_up::RetryPlanBody>, JsonRejection>,
+) -> Result<Json<plan::Plan>, ApiProblem> {
+    let loaded = server.update(id(path)?).await?;
+    Box::pin(follow_up::plan_retry(&server, &caller, &loaded.tracked, body)).await.map(Json)
 }
 
 async fn start_as(
@@ -400,10 +415,8 @@ async fn steer(
     let command = parse_command(&name)?;
 
     let loaded = server.update(update).await?;
-    let state = loaded.tracked.state();
-    let by = caller.authorize(command, state)?.to_owned();
+    caller.authorize(command, loaded.tracked.state())?;
 
     let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, r#"{"why": "month-end run"}"#))?;
-    let action = outcome(update, loaded.tracked.history.update(), command, body, by)?;
-    Box::pin(carry_out(&server, &caller, &loaded.tracked, action)).await
+    Box::pin(carry_out(&server, &caller, loaded.tracked, command, body)).await
 }

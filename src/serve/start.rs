@@ -20,8 +20,6 @@ use crate::app::append::require_protection;
 use crate::app::bookings::refuse_if_booked;
 use crate::app::deleted_id::refuse_if_deleted;
 use crate::app::failure::Failure;
-use crate::app::follow_up::prepare;
-use crate::app::names::fresh_id;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::app::start::list_if_repeated;
 use crate::app::start::{await_response, encode_request, gossiped_members, record_members, rejection};
@@ -30,10 +28,10 @@ use crate::app::trust::is_operators;
 use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::event::CheckWaived;
 use crate::ports::{AppendError, NewEvent};
 use crate::store::requests;
 use crate::store::tracked::Tracked;
-use crate::update::follow_up::FollowUp;
 
 /// Time to wait for the worker's response. It is short because clients may have short timeouts, and a worker rejects a
 /// request immediately if another update is active.
@@ -66,15 +64,26 @@ impl StartBody {
 
         // The requester is always the token's owner, whatever the document says.
         document.remove("by");
-        let waive = waive.iter().map(|text| parse_waiver(text)).collect::<Result<Vec<_>, _>>();
-        let waive = waive.map_err(|remedy| ApiProblem::unprocessable("`waive` contains an invalid entry", remedy))?;
+        let waivers = waivers(&waive, waive_until, Some(by), why.as_deref())?;
         let request = from_document(None, document.into(), config)?;
-
-        let by = Some(by.to_owned());
-        let waivers = waive.iter().map(|waived| waived.event(waive_until, by.clone(), why.clone())).collect();
-        let request = finalize(request, by, why)?;
+        let request = finalize(request, Some(by.to_owned()), why)?;
         Ok(Submission { request, waivers })
     }
+}
+
+/// Parses the field `waive`.
+pub(super) fn waivers(
+    entries: &[String],
+    until: Option<jiff::Timestamp>,
+    by: Option<&str>,
+    why: Option<&str>,
+) -> Result<Vec<CheckWaived>, ApiProblem> {
+    let invalid = |remedy| ApiProblem::unprocessable("`waive` contains an invalid entry", remedy);
+    let mut waivers = Vec::new();
+    for entry in entries {
+        waivers.push(parse_waiver(entry).map_err(invalid)?.event(until, by.map(str::to_owned), why.map(str::to_owned)));
+    }
+    Ok(waivers)
 }
 
 /// Extracts the JSON body of a start or plan request.
@@ -126,17 +135,8 @@ pub(super) async fn start(
     let events = encode_request(update, &submission, &*server.clock)?;
     // Check for a repeated request before validating it, because validation could now fail for an update that has
     // already started.
-    let first = server.log.read(&update.stream(), Revision(0), 1).await?;
-    if let Some(first) = first.first() {
-        if events.first().is_some_and(|event| event.id == first.id) {
-            // Any user can compute that event's id.
-            let tracked = Tracked::read(&*server.log, &*server.clock, update).await.map_err(Failure::from)?;
-            list_if_repeated(&tracked, &submission, &*server.log, &*server.clock).await?;
-            if is_operators(&*server.log, &tracked).await? {
-                return respond(server, update, Duration::ZERO).await;
-            }
-        }
-        return Err(id_in_use(update));
+    if let Some(response) = response_if_repeated(server, update, &submission, &events).await? {
+        return Ok(response);
     }
 
     require_configured(cluster, &server.config)?;
@@ -158,15 +158,32 @@ pub(super) async fn start(
     append(server, update, cluster, events).await
 }
 
-/// Starts the update that retries or rolls back an ended one.
-pub(super) async fn start_follow_up(server: &ServerState, follow_up: &FollowUp) -> Result<Response, ApiProblem> {
-    let submission = prepare(follow_up, &*server.log, &*server.clock).await?;
-    let update = UpdateId(fresh_id());
-    let events = encode_request(update, &submission, &*server.clock)?;
-    append(server, update, &submission.request.cluster, events).await
+/// The response to a request whose `events` are stored already. `None` if the ID is unused.
+pub(super) async fn response_if_repeated(
+    server: &ServerState,
+    update: UpdateId,
+    submission: &Submission,
+    events: &[NewEvent],
+) -> Result<Option<Response>, ApiProblem> {
+    let stored = server.log.read(&update.stream(), Revision(0), 1).await?;
+    let Some(first) = stored.first() else { return Ok(None) };
+
+    if events.first().is_some_and(|event| event.id == first.id) {
+        // Any user can compute that event's id.
+        let tracked = Tracked::read(&*server.log, &*server.clock, update).await.map_err(Failure::from)?;
+        list_if_repeated(&tracked, submission, &*server.log, &*server.clock).await?;
+        if is_operators(&*server.log, &tracked).await? {
+            return respond_again(server, update).await.map(Some);
+        }
+    }
+    Err(id_in_use(update))
 }
 
-async fn append(
+pub(super) async fn respond_again(server: &ServerState, update: UpdateId) -> Result<Response, ApiProblem> {
+    respond(server, update, Duration::ZERO).await
+}
+
+pub(super) async fn append(
     server: &ServerState,
     update: UpdateId,
     cluster: &ClusterName,
@@ -232,7 +249,7 @@ pub(super) fn started_response(update: UpdateId) -> Response {
     (StatusCode::CREATED, [(LOCATION, at)], Json(body)).into_response()
 }
 
-fn id_in_use(update: UpdateId) -> ApiProblem {
+pub(super) fn id_in_use(update: UpdateId) -> ApiProblem {
     ApiProblem::new(
         StatusCode::CONFLICT,
         format!("update {update} already exists, with another request or requester"),

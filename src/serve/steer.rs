@@ -1,11 +1,14 @@
 //! The API's steering commands: parses them, lists those that apply, and carries them out.
 
+use std::sync::Arc;
+
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 
-use super::permissions::{Caller, Permission};
+use super::follow_up::NewUpdate;
+use super::permissions::Caller;
 use super::problem::ApiProblem;
 use super::{ServerState, start};
 use crate::app::append::append_command;
@@ -13,11 +16,11 @@ use crate::app::follow_up::Resolved;
 pub(super) use crate::app::steer::SteeringCommand;
 use crate::app::steer::{SteeringAction, SteeringError, action_for};
 use crate::domain::ids::{Revision, UpdateId};
-use crate::event::PauseRequested;
+use crate::event::{Event, PauseRequested};
 use crate::lifecycle::state::State;
 use crate::store::tracked::Tracked;
-use crate::update::Update;
 use crate::update::follow_up::{self, Instruction, Meaning, Recent};
+use crate::update::{History, Update};
 use crate::views::update_state::UpdateState;
 
 /// Parses the command in a URL path.
@@ -39,6 +42,36 @@ pub(super) struct SteeringBody {
     /// Revision of the event that `approve` or `retry` responds to. It prevents an operator from responding to an event
     /// that they have not seen.
     pub answers: Option<Revision>,
+    /// For `resume`: the update's `pauseRevision`, as the caller saw it. The command is refused if that has changed.
+    pause_revision: Option<Revision>,
+    /// Whether the caller saw the update as ended. The command is refused if that is wrong, because `retry` and
+    /// `rollback` of an ended update start another one.
+    ended: Option<bool>,
+    /// The ID of the update that `retry` or `rollback` starts. Repeating the command with it starts no second one.
+    new_update: Option<UpdateId>,
+    /// For `retry` of an ended update: the `digest` of its plan. The new update is rejected if its plan differs.
+    plan_digest: Option<String>,
+    /// For `retry` of an ended update: the preflight checks to waive. Requires the `waive` permission.
+    #[serde(default)]
+    waive: Vec<String>,
+}
+
+/// Returns the revision of the latest request for a pause, or of the latest external change that `resume` would accept.
+/// `None` unless the update is paused.
+pub(super) fn pause_revision(history: &History) -> Option<Revision> {
+    let state = history.state();
+    if state.end.is_some() || state.expected_pause().is_none() {
+        return None;
+    }
+
+    let cause = history.recorded().iter().rfind(|recorded| match recorded.event() {
+        Some(Event::PauseRequested(_)) => true,
+        Some(Event::ForeignChangeSeen(_)) => state.foreign.is_some(),
+        Some(_) | None => false,
+    });
+    // Not every pause has such an event.
+    let pause = || history.recorded().iter().rfind(|recorded| matches!(recorded.event(), Some(Event::UpdatePaused(_))));
+    cause.or_else(pause).map(|recorded| recorded.revision)
 }
 
 /// Returns the revision of the event that `approve` or `retry` would respond to now.
@@ -87,12 +120,34 @@ fn can_follow_up(command: SteeringCommand, tracked: &Tracked) -> bool {
         .is_ok_and(|resolution| !matches!(resolution.meaning, Meaning::Refuse(_)))
 }
 
+/// Refuses a command whose caller saw another state than the update has now.
+fn require_as_seen(tracked: &Tracked, command: SteeringCommand, body: &SteeringBody) -> Result<(), ApiProblem> {
+    let update = tracked.update;
+    let has_ended = tracked.state().end.is_some();
+    let change = if body.ended == Some(false) && has_ended {
+        format!("has ended meanwhile: {}", UpdateState::of_ended(tracked.history.update()).word())
+    } else if body.ended == Some(true) && !has_ended {
+        "has not ended".to_owned()
+    } else if command == SteeringCommand::Resume && body.pause_revision.is_some() {
+        match pause_revision(&tracked.history) {
+            current if current == body.pause_revision => return Ok(()),
+            Some(_) => "has been paused again meanwhile".to_owned(),
+            None => "is no longer paused".to_owned(),
+        }
+    } else {
+        return Ok(());
+    };
+
+    let error = format!("nothing was done, because update {update} {change}");
+    Err(ApiProblem::new(StatusCode::CONFLICT, error, "review the update's current status"))
+}
+
 /// Validates the body of a command, and decides what to write for it.
-pub(super) fn outcome(
+fn outcome(
     update: UpdateId,
     folded: &Update,
     command: SteeringCommand,
-    body: SteeringBody,
+    body: &SteeringBody,
     by: String,
 ) -> Result<SteeringAction, ApiProblem> {
     let why = body.why.trim();
@@ -125,19 +180,28 @@ pub(super) fn outcome(
     })
 }
 
-/// Carries out a validated command, and builds the response.
+/// Validates an authorized command, carries it out, and builds the response.
 pub(super) async fn carry_out(
     server: &ServerState,
     caller: &Caller,
-    tracked: &Tracked,
-    action: SteeringAction,
+    mut tracked: Arc<Tracked>,
+    command: SteeringCommand,
+    body: SteeringBody,
 ) -> Result<Response, ApiProblem> {
+    // The cache can be seconds old, and a worker does not check which pause a command means.
+    if command == SteeringCommand::Resume && body.pause_revision.is_some() {
+        Arc::make_mut(&mut tracked).catch_up(&*server.log, &*server.clock).await?;
+    }
+    require_as_seen(&tracked, command, &body)?;
+
+    let action = outcome(tracked.update, tracked.history.update(), command, &body, caller.name.clone())?;
+    let new_update = NewUpdate { id: body.new_update, plan_digest: body.plan_digest, waive: body.waive };
     match action {
         SteeringAction::Append(event) => {
             let revision = append_command(&*server.log, &*server.clock, tracked.update, &event).await?;
             Ok(accepted_response(revision))
         }
-        SteeringAction::Resolve(instruction) => resolve(server, caller, tracked, &instruction).await,
+        SteeringAction::Resolve(instruction) => resolve(server, caller, &tracked, &instruction, new_update).await,
     }
 }
 
@@ -146,7 +210,12 @@ async fn resolve(
     caller: &Caller,
     tracked: &Tracked,
     instruction: &Instruction,
+    new_update: NewUpdate,
 ) -> Result<Response, ApiProblem> {
+    if let Some(response) = new_update.first_response(server, tracked, instruction).await? {
+        return Ok(response);
+    }
+
     let log = &*server.log;
     let clock = &*server.clock;
     let warn = |warning: &str| tracing::warn!("{warning}");
@@ -157,11 +226,7 @@ async fn resolve(
             let revision = append_command(log, clock, tracked.update, event).await?;
             Ok(accepted_response(revision))
         }
-        Meaning::Submit(follow_up) => {
-            caller.require(Permission::Start)?;
-            caller.authorize_operation(&follow_up.request.spec)?;
-            start::start_follow_up(server, follow_up).await
-        }
+        Meaning::Submit(follow_up) => new_update.start(server, caller, follow_up).await,
         Meaning::Continue { update, resume } => {
             if let Some(resume) = resume {
                 append_command(log, clock, *update, resume).await?;

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+use super::attention::{self, Attention, AttentionItem, Sources};
 use super::bookings::BookingView;
-use super::cache::{ClusterUpdates, LoadedUpdate};
+use super::cache::LoadedUpdate;
 use super::effects::{EffectContext, describe_effect};
 use super::instance_types::InstanceTypes;
 use super::permissions::{Caller, Permission};
 use super::rollback_steps::{RollbackStep, rollback_steps};
-use super::steer::{SteeringCommand, awaited, offered};
+use super::steer::{SteeringCommand, awaited, offered, pause_revision};
 use crate::codec::event_data;
 use crate::config::Config;
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -77,6 +78,9 @@ pub(super) struct UpdateView {
     rollback_steps: Vec<RollbackStep>,
     /// Revision of the event that `approve` or `retry` would respond to.
     awaits: Option<Revision>,
+    /// Revision of the event that caused the pause that `resume` would end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause_revision: Option<Revision>,
     /// Revision of the update's last event.
     #[serde(skip_serializing_if = "Option::is_none")]
     last_revision: Option<Revision>,
@@ -132,6 +136,7 @@ impl UpdateView {
             rollback_steps,
             awaited_gate: if has_ended { None } else { state.awaited.as_ref().map(|awaited| awaited.gate) },
             retry_skips: skipped.as_ref().map(|skipped| skipped.skips),
+            pause_revision: pause_revision(&loaded.tracked.history),
             last_revision: state.last_revision(),
             awaits: if has_ended { None } else { awaited(state) },
         }
@@ -271,28 +276,6 @@ pub(super) struct AwsNotice {
     command: String,
 }
 
-/// Why a cluster needs an operator.
-#[derive(Clone, Copy, Debug, Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase")]
-enum Attention {
-    Alert,
-    /// Nothing is wrong, and the request asked for an approval.
-    Approval,
-}
-
-impl Attention {
-    fn of(status: &Status, account: Option<&UpdateStatus>) -> Option<Self> {
-        if account.is_some_and(UpdateStatus::only_awaits_approval) {
-            Some(Attention::Approval)
-        } else if status.is_impaired() || status.alerts().next().is_some() {
-            Some(Attention::Alert)
-        } else {
-            None
-        }
-    }
-}
-
 /// A cluster, with its nodes and its most relevant update.
 #[derive(Debug, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -304,6 +287,9 @@ pub(super) struct ClusterView {
     /// The change freeze that is in effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen: Option<Freeze>,
+    /// The revision of that freeze.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    freeze_revision: Option<Revision>,
     /// AWS scheduled events, each with the command that pre-empts it.
     #[serde(rename = "awsEvents", skip_serializing_if = "Vec::is_empty")]
     scheduled_events: Vec<AwsNotice>,
@@ -312,6 +298,9 @@ pub(super) struct ClusterView {
     headline: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     attention: Option<Attention>,
+    /// Everything that needs an operator, most urgent first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    needs_operator: Vec<AttentionItem>,
     /// The notices about the cluster and its update.
     notices: Vec<Notice>,
     /// What to do, in order.
@@ -327,21 +316,21 @@ pub(super) struct ClusterView {
     runnable: Vec<String>,
     /// The bookings that have not started, in the order of their start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub bookings: Vec<BookingView>,
+    bookings: Vec<BookingView>,
     /// The active update, or else the latest.
     update: Option<UpdateView>,
 }
 
 impl ClusterView {
     pub fn of(
-        name: &ClusterName,
-        updates: &ClusterUpdates,
+        sources: Sources<'_>,
         nodes: Option<&ClusterPoll>,
         types: Option<&InstanceTypes>,
         caller: &Caller,
         config: &Config,
         clock: &dyn Clock,
     ) -> Self {
+        let Sources { cluster: name, updates, bookings, .. } = sources;
         let loaded = updates.active_or_latest();
         let is_planned = loaded.is_some_and(|loaded| loaded.tracked.state().plan.is_some());
         let named = match (nodes, types) {
@@ -352,11 +341,13 @@ impl ClusterView {
 
         let update = loaded.map(|loaded| UpdateView::of(loaded, loaded.status(nodes, clock), caller));
         let account = update.as_ref().map(|update| &update.account);
-        let status = match account {
+        let mut status = match account {
             Some(account) => account.status.clone(),
             None => Status::of(name, nodes, &History::default(), clock.wall()),
         };
+        status.add(attention::earlier_data_losses(updates, clock));
         let attention = Attention::of(&status, account);
+        let needs_operator = attention::list(&status, attention, sources, clock);
         let out_of_service = match (account, loaded) {
             (Some(account), Some(loaded)) => out_of_service(account, &loaded.tracked.history),
             _ => Vec::new(),
@@ -380,6 +371,7 @@ impl ClusterView {
             name: name.clone(),
             trouble: updates.read_error.clone(),
             frozen: updates.frozen.clone(),
+            freeze_revision: updates.freeze_revision,
             scheduled_events: updates
                 .scheduled_events
                 .iter()
@@ -387,13 +379,14 @@ impl ClusterView {
                 .collect(),
             headline,
             attention,
+            needs_operator,
             notices,
             steps,
             nodes: members.into_iter().map(node_view).collect(),
             out_of_service,
             idle: loaded.is_none_or(is_idle_after),
             runnable: if caller.permissions.contains(&Permission::Run) { runnable(name, config) } else { Vec::new() },
-            bookings: Vec::new(),
+            bookings: bookings.iter().filter_map(|forecast| BookingView::of(forecast, clock)).collect(),
             update,
         }
     }

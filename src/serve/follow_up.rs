@@ -1,0 +1,150 @@
+//! Plans and starts the update that retries or rolls back an ended one.
+
+use axum::Json;
+use axum::extract::rejection::JsonRejection;
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::Deserialize;
+
+use super::permissions::{Caller, Permission};
+use super::plan::{self, Plan};
+use super::problem::ApiProblem;
+use super::steer::SteeringCommand;
+use super::{ServerState, start};
+use crate::app::deleted_id::refuse_if_deleted;
+use crate::app::failure::Failure;
+use crate::app::follow_up::{Resolved, prepare};
+use crate::app::names::fresh_id;
+use crate::app::request::Submission;
+use crate::app::start::encode_request;
+use crate::app::trust::is_operators;
+use crate::app::unfinished::Replacement;
+use crate::domain::ids::UpdateId;
+use crate::event::Reason;
+use crate::plan::waiver_refusal;
+use crate::store::tracked::Tracked;
+use crate::update::follow_up::{FollowUp, Instruction, Meaning, Verb};
+
+/// The body of a request for the plan of a retry.
+#[derive(Debug, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub(super) struct RetryPlanBody {
+    /// The preflight checks to waive: `CODE`, or `CODE@NODE` for one node.
+    #[serde(default)]
+    waive: Vec<String>,
+    /// The reason for the waivers.
+    why: Option<String>,
+}
+
+/// Plans the update that `retry` of `ended` would start.
+pub(super) async fn plan_retry(
+    server: &ServerState,
+    caller: &Caller,
+    ended: &Tracked,
+    body: Result<Json<RetryPlanBody>, JsonRejection>,
+) -> Result<Plan, ApiProblem> {
+    let by = Some(caller.authorize(SteeringCommand::Retry, ended.state())?.to_owned());
+    let Json(RetryPlanBody { waive, why }) = body.map_err(|error| ApiProblem::invalid_body(error, "{}"))?;
+    let without_a_plan = |found: String| {
+        ApiProblem::new(StatusCode::CONFLICT, format!("{found}, so a retry has no plan"), "check its current status")
+    };
+
+    let instruction = Instruction { verb: Verb::Retry(ended.update), by, why };
+    let warn = |warning: &str| tracing::warn!("{warning}");
+    let resolved = Resolved::of_named(&instruction, ended.clone(), &*server.log, &*server.clock, warn).await?;
+    let follow_up = match &resolved.resolution.meaning {
+        Meaning::Submit(follow_up) => follow_up,
+        Meaning::Append(_) => return Err(without_a_plan(format!("update {} has not ended", ended.update))),
+        Meaning::Continue { update, .. } => return Err(without_a_plan(format!("update {update} already does this"))),
+        Meaning::Refuse(refusal) => return Err(resolved.refuse(refusal).into()),
+    };
+
+    let request = follow_up.request.clone();
+    let waivers = start::waivers(&waive, None, request.by.as_deref(), request.why.as_deref())?;
+    let mut plan = plan::make(server, caller, &Submission { request, waivers }, Replacement::CancelFirst).await?;
+    plan.caveats.extend(resolved.caveat(follow_up).into_iter().chain(resolved.lost_start_time(follow_up)));
+    Ok(plan)
+}
+
+/// What a command says about the update that it may start.
+pub(super) struct NewUpdate {
+    pub id: Option<UpdateId>,
+    pub plan_digest: Option<String>,
+    pub waive: Vec<String>,
+}
+
+impl NewUpdate {
+    /// The response to an earlier copy of the command, if that has started the update. The instruction may mean
+    /// something else by now, so it is not resolved again.
+    pub async fn first_response(
+        &self,
+        server: &ServerState,
+        subject: &Tracked,
+        instruction: &Instruction,
+    ) -> Result<Option<Response>, ApiProblem> {
+        let Some(id) = self.id else { return Ok(None) };
+        refuse_if_deleted(&*server.log, id).await?;
+        let existing = Tracked::read_if_any(&*server.log, &*server.clock, id).await.map_err(Failure::from)?;
+        if existing.is_empty() {
+            return Ok(None);
+        }
+
+        if !is_result_of(&existing, subject, instruction) {
+            return Err(start::id_in_use(id));
+        }
+        // If the first request was interrupted before it listed the update, `start` completes it.
+        if !is_operators(&*server.log, &existing).await? {
+            return Ok(None);
+        }
+        start::respond_again(server, id).await.map(Some)
+    }
+
+    pub async fn start(
+        self,
+        server: &ServerState,
+        caller: &Caller,
+        follow_up: &FollowUp,
+    ) -> Result<Response, ApiProblem> {
+        let request = &follow_up.request;
+        caller.require(Permission::Start)?;
+        caller.authorize_operation(&request.spec)?;
+        if !self.waive.is_empty() {
+            caller.require(Permission::Waive)?;
+        }
+        let waivers = start::waivers(&self.waive, None, request.by.as_deref(), request.why.as_deref())?;
+        let refusals: Vec<Reason> = waivers.iter().filter_map(waiver_refusal).collect();
+        if !refusals.is_empty() {
+            return Err(refusals.into());
+        }
+
+        let mut submission = prepare(follow_up, &*server.log, &*server.clock).await?;
+        submission.request.plan_digest = self.plan_digest;
+        submission.waivers = waivers;
+
+        let id = self.id.unwrap_or_else(|| UpdateId(fresh_id()));
+        let events = encode_request(id, &submission, &*server.clock)?;
+        if let Some(response) = start::response_if_repeated(server, id, &submission, &events).await? {
+            return Ok(response);
+        }
+        start::append(server, id, &request.cluster, events).await
+    }
+}
+
+/// Whether the same user has requested `existing` for the same purpose.
+fn is_result_of(existing: &Tracked, subject: &Tracked, instruction: &Instruction) -> bool {
+    let Some(request) = &existing.state().request else { return false };
+    let Some(original) = &subject.state().request else { return false };
+    if existing.update == subject.update || request.cluster != original.cluster || request.by != instruction.by {
+        return false;
+    }
+
+    match instruction.verb {
+        Verb::Rollback { .. } => request.spec.rolls_back == Some(subject.update),
+        Verb::Retry(_) => {
+            request.spec == original.spec.without_conditions()
+                && request.target_instance_type == original.target_instance_type
+                && request.nodes == original.nodes
+        }
+    }
+}
