@@ -105,7 +105,8 @@ pub struct Restarted {
 
 impl fmt::Display for Restarted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "voter {} restarted {} s ago, outside this update", self.node, self.runs_for.as_secs())
+        // The text is stored once for the whole wait, so it has no age.
+        write!(f, "voter {} restarted recently, outside this update", self.node)
     }
 }
 
