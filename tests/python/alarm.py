@@ -35,22 +35,11 @@ def call(method: str, url: str, document: dict[str, Any] | None = None) -> dict[
         return dict(json.load(answer))
 
 
-def exists(url: str) -> bool:
-    """Whether an earlier delivery has requested the update."""
-    try:
-        call("GET", url)
-    except urllib.error.HTTPError as error:
-        if error.code != 404:
-            raise
-        return False
-    return True
-
-
 def start(worker: str, update: uuid.UUID, why: str) -> str:
     """Asks a worker for the update. Gives the path at which it can be looked at."""
     path = f"/api/updates/{update}"
-    if not exists(worker + path):
-        call("PUT", worker + path, {**REQUEST, "why": why})
+    # A repetition gets the first response, so a rejected request fails at every worker.
+    call("PUT", worker + path, {**REQUEST, "why": why})
     return path
 
 
