@@ -224,7 +224,8 @@ fn continues_after_a_clean_exit(fixture: &Fixture) {
     std::thread::sleep(esdb_rollout::lease::LEASE);
     let (_, status) = fixture.outcome(&["status"]);
     assert!(!status.contains("lease") && !status.contains("running, paused"), "{status}");
-    assert!(status.contains("Next: esdb-rollout apply --update"), "{status}");
+    let step = status.lines().find(|line| line.starts_with("Next: esdb-rollout apply --update"));
+    assert!(step.is_some_and(|step| step.ends_with(" --yes")), "a pipe's step asks nothing: {status}");
 
     // The same command continues the update, without planning it again.
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes", "--timeout", "6"]].concat());

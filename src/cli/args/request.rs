@@ -322,7 +322,7 @@ pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Confi
 
     let request = finalize(request, args.asked.by.clone(), args.asked.why.clone())?;
 
-    // A waiver is recorded under the name of whoever chose it.
+    // A waiver is recorded under the name of the user who chose it.
     let (checks, by) =
         if args.waive.is_empty() { (&in_document.checks, &request.by) } else { (&args.waive, &args.asked.by) };
     let until = args.waive_until.or(in_document.until);

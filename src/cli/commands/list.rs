@@ -16,7 +16,7 @@ use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, print, print_screen};
-use crate::cli::output::status::at_keyboard;
+use crate::cli::output::status::as_typed;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::scheduled_events;
@@ -360,7 +360,7 @@ fn attention_lines(account: &UpdateStatus, form: Form) -> Vec<Text> {
         Some(gate) if form == Form::Short => lines.push(gate.into()),
         Some(_) | None => lines.extend(account.status.alert_lines(problem)),
     }
-    let steps = at_keyboard(account).step_lines();
+    let steps = as_typed(account).step_lines();
     lines.extend(steps.into_iter().map(Text::from));
     lines
 }

@@ -9,7 +9,7 @@ use crate::app::unfinished::{Replacement, unfinished_update};
 use crate::app::waiting_requests::update_ahead;
 use crate::cli::output::busy;
 use crate::cli::output::print::{form, note};
-use crate::cli::output::status::{at_keyboard, run_command};
+use crate::cli::output::status::{as_typed, run_command};
 use crate::cli::output::terminal::shown_id;
 use crate::cli::queries::heard::reader;
 use crate::config::Config;
@@ -157,7 +157,7 @@ fn describe_wait(
     wait_reason: Option<Why>,
     clock: &dyn Clock,
 ) -> Option<String> {
-    let overview = at_keyboard(&reader.status(tracked, None, clock)).progress;
+    let overview = as_typed(&reader.status(tracked, None, clock)).progress;
     if tracked.state().plan.is_some() {
         return None;
     }

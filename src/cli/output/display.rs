@@ -8,7 +8,7 @@ use indicatif::ProgressDrawTarget;
 use crate::app::failure::Failure;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, note_screen, print_screen};
-use crate::cli::output::status::at_keyboard;
+use crate::cli::output::status::as_typed;
 use crate::cli::output::{console, terminal};
 use crate::domain::reason::OUTAGE;
 use crate::store::tracked::Tracked;
@@ -46,7 +46,7 @@ impl UpdateDisplay {
     /// Draws the status, and below it what this process `waits` for.
     pub fn draw_status(self, account: &UpdateStatus, silence: Option<String>, waits: &[String], now: jiff::Timestamp) {
         if let Self::Live = self {
-            let mut screen = live_screen(&at_keyboard(account), silence, now);
+            let mut screen = live_screen(&as_typed(account), silence, now);
             screen.push_all(waits.iter().map(String::as_str));
             console::draw_live(terminal::fit_screen(&screen, &std::io::stderr()));
         }

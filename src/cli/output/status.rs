@@ -37,14 +37,22 @@ fn advises_resume() -> bool {
 
 /// The command with which this user runs an update that no process runs.
 pub(crate) fn run_command(update: UpdateId) -> String {
-    if advises_resume() { format!("esdb-rollout resume {update}") } else { apply_command(update) }
+    if advises_resume() {
+        format!("esdb-rollout resume {update}")
+    } else if is_at_keyboard() {
+        apply_command(update)
+    } else {
+        format!("{} --yes", apply_command(update))
+    }
 }
 
 /// The status with the steps as this user types them.
-pub(crate) fn at_keyboard(account: &UpdateStatus) -> UpdateStatus {
+pub(crate) fn as_typed(account: &UpdateStatus) -> UpdateStatus {
     let mut account = account.clone();
     if is_at_keyboard() {
         account.omit_answers();
+    } else {
+        account.skip_questions();
     }
     if advises_resume() {
         account.advise_resume();
@@ -54,7 +62,7 @@ pub(crate) fn at_keyboard(account: &UpdateStatus) -> UpdateStatus {
 
 /// The frame for stdout.
 pub(crate) fn frame(account: &UpdateStatus) -> Screen {
-    at_keyboard(account).frame(form(), Steps::Shown)
+    as_typed(account).frame(form(), Steps::Shown)
 }
 
 /// Prints a status. The `notes` are part of a terminal's frame, and otherwise go to stderr.

@@ -118,7 +118,8 @@ pub struct StatusReader {
     /// Whether the caller has supplied the later updates.
     knows_later_updates: bool,
     shows_the_cluster: bool,
-    is_login_tested: bool,
+    /// Whether the reader's login may not write, once that is known.
+    is_read_only: Option<bool>,
     is_left_unattended: bool,
     latest_plan: Option<Box<LatestPlan>>,
     predecessor: Option<Predecessor>,
@@ -189,8 +190,7 @@ impl StatusReader {
     }
 
     /// Replaces the observations, because the event store cannot be read. The next poll reads everything again.
-    pub fn replace(&mut self, mut heard: LiveObservations) {
-        heard.is_read_only = self.heard.is_read_only;
+    pub fn replace(&mut self, heard: LiveObservations) {
         self.heard = heard;
         self.last_read = None;
     }
@@ -205,7 +205,7 @@ impl StatusReader {
         clock: &dyn Clock,
     ) -> UpdateStatus {
         let status = self.status(tracked, poll, clock);
-        if self.is_login_tested || self.heard.store_away.is_some() || !status.may_need_write_access() {
+        if self.is_read_only.is_some() || self.heard.store_away.is_some() || !status.may_need_write_access() {
             return status;
         }
 
@@ -215,8 +215,7 @@ impl StatusReader {
 
     /// Records what is known about the reader's login.
     pub fn set_login(&mut self, is_read_only: bool) {
-        self.is_login_tested = true;
-        self.heard.is_read_only = is_read_only;
+        self.is_read_only = Some(is_read_only);
     }
 
     /// Whether the reader has any observations.
@@ -247,11 +246,12 @@ impl StatusReader {
     /// The same at a given time.
     pub fn status_at(&self, tracked: &Tracked, poll: Option<&ClusterPoll>, now: jiff::Timestamp) -> UpdateStatus {
         let Tracked { update, history } = tracked;
+        let mut heard = self.heard.clone();
+        heard.is_read_only = self.is_read_only == Some(true);
         if poll.is_none() {
-            return UpdateStatus::in_history(*update, history, &self.heard, now);
+            return UpdateStatus::in_history(*update, history, &heard, now);
         }
 
-        let heard = self.heard.clone();
         let Some(latest) = &self.latest_plan else {
             // A node that is down may be a later update's.
             let state = history.state();
@@ -260,8 +260,7 @@ impl StatusReader {
             return UpdateStatus::in_history(*update, history, &heard, now);
         };
 
-        let mut latest_reader = latest.reader.clone();
-        latest_reader.heard.is_read_only = heard.is_read_only;
+        let latest_reader = Self { is_read_only: self.is_read_only, ..latest.reader.clone() };
         let heard = heard.with_later_poll(history.state(), poll);
         let mut status = UpdateStatus::in_history(*update, history, &heard, now);
         status.set_cluster(latest_reader.status_at(&latest.tracked, poll, now));
@@ -299,7 +298,6 @@ impl StatusReader {
         heard.held_back = self.heard.held_back.take();
         heard.standing = std::mem::take(&mut self.heard.standing);
         heard.later = self.heard.later;
-        heard.is_read_only = self.heard.is_read_only;
         self.heard = if self.is_left_unattended { heard.after_exit() } else { heard };
     }
 

@@ -409,7 +409,7 @@ impl<'a> Situation<'a> {
     }
 
     /// The advice for a node that depends on an `apply`, whose death shows only once its lease has expired. It is no
-    /// step, because that `apply` is usually alive.
+    /// step, because that `apply` is usually alive. The reader's login is not tested for it, so it says who can run it.
     pub(crate) fn if_killed(self, steps: &[Step]) -> Option<String> {
         let current = self.node_out()?;
         let is_advised = steps.iter().any(|step| step.action == Action::Recover);
@@ -418,7 +418,8 @@ impl<'a> Situation<'a> {
         }
 
         let command = self.recover_command()?;
-        Some(plain(&format!("If its `apply` is no longer running, bring {} back: {command}", current.node)))
+        let node = current.node;
+        Some(plain(&format!("If its `apply` is no longer running, an operator can bring {node} back: {command}")))
     }
 
     /// The gate at which this problem has parked the update.

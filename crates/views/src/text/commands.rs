@@ -8,7 +8,7 @@ use crate::lifecycle::state::{AwaitedApproval, State};
 pub(crate) const CHECK_THE_DATA: &str =
     "first check that the node's volume is mounted, and compare its database size with the others'; to approve";
 
-pub fn apply_command(update: UpdateId) -> String {
+pub fn apply_command(update: impl std::fmt::Display) -> String {
     format!("esdb-rollout apply --update {update}")
 }
 

@@ -16,7 +16,7 @@ use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::{Follow, Follower, UNREADABLE, store_lost};
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note};
-use crate::cli::output::status::{at_keyboard, show_status};
+use crate::cli::output::status::{as_typed, run_command, show_status};
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
 use crate::store::tracked::Tracked;
@@ -274,9 +274,7 @@ impl<'a> Attendance<'a> {
         if tracked.booking().is_some() {
             let mut lines = vec![format!("the booking remains. To cancel it: esdb-rollout cancel {update}")];
             if !is_watched {
-                lines.push(format!(
-                    "Without a standing worker, it runs only under: esdb-rollout apply --update {update}"
-                ));
+                lines.push(format!("Without a standing worker, it runs only under: {}", run_command(update)));
             }
             return lines;
         }
@@ -293,7 +291,7 @@ impl<'a> Attendance<'a> {
             let mut account = self.follower.status(self.apply.foreground.clock());
             // `resume` must first read the update.
             if self.view.borrow().outage.is_none() {
-                account = at_keyboard(&account);
+                account = as_typed(&account);
             }
             lines.push(not_ended.to_owned());
             lines.extend(steps::lines(&account.status.steps));

@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::cli::follow::response::without_a_worker;
 use crate::cli::output::print::{form, note};
-use crate::cli::output::status::at_keyboard;
+use crate::cli::output::status::as_typed;
 use crate::cli::queries::heard::read_status;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
@@ -114,7 +114,7 @@ impl fmt::Display for Advice {
 }
 
 fn step_lines(account: &UpdateStatus) -> Vec<String> {
-    at_keyboard(account).step_lines()
+    as_typed(account).step_lines()
 }
 
 async fn if_killed(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Vec<String> {
@@ -122,7 +122,7 @@ async fn if_killed(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> 
     reader.leave_unattended();
     reader.read_or_log(tracked, log, clock).await;
 
-    let account = at_keyboard(&reader.status(tracked, None, clock));
+    let account = as_typed(&reader.status(tracked, None, clock));
     let mut lines = vec!["If the `apply` that runs the update has been killed:".to_owned()];
     lines.extend(steps::lines(&account.status.steps));
     lines

@@ -1,10 +1,23 @@
-//! The steps as a person types them. Pipes, JSON and alerts keep the commands that ask nothing.
+//! The steps as a person types them, or as a script runs them. JSON and alerts keep them unchanged.
 
 use super::UpdateStatus;
 use crate::advice::steps::{Action, Step};
 use crate::domain::reason;
+use crate::recorded::why::worker_remedy;
+use crate::text::commands::apply_command;
 
 impl UpdateStatus {
+    /// Adds `--yes` to `apply --update`, for a reader who cannot answer its question.
+    pub fn skip_questions(&mut self) {
+        let commands = self.status.steps.iter_mut().filter(|step| step.action == Action::Apply);
+        for command in commands.filter_map(|step| step.command.as_mut()) {
+            command.push_str(" --yes");
+        }
+        if self.awaits_its_first_worker() {
+            self.set_remedy(&worker_remedy(&format!("{} --yes", apply_command(self.progress.update))));
+        }
+    }
+
     /// Removes `--answers` from the step that approves a requested gate, for a user whom `approve` can ask.
     pub fn omit_answers(&mut self) {
         for step in &mut self.status.steps {
@@ -17,8 +30,7 @@ impl UpdateStatus {
     /// Advises `resume` in place of `apply --update`, for a user to whom control commands offer to run the update.
     pub fn advise_resume(&mut self) {
         if self.awaits_its_first_worker() && self.is_offered {
-            let remedy = format!("esdb-rollout resume {}", self.progress.update);
-            self.progress.waiting.iter_mut().for_each(|why| why.remedy = Some(remedy.clone()));
+            self.set_remedy(&format!("esdb-rollout resume {}", self.progress.update));
         }
 
         let is_a_consent = |step: &Step| matches!(step.action, Action::Resume | Action::Approve { .. });
@@ -46,6 +58,12 @@ impl UpdateStatus {
             }
         }
         self.status.steps = steps;
+    }
+
+    fn set_remedy(&mut self, remedy: &str) {
+        if let Some(why) = &mut self.progress.waiting {
+            why.remedy = Some(remedy.to_owned());
+        }
     }
 
     /// Whether the request is queued for no other reason than that no worker has picked it up.

@@ -169,7 +169,6 @@ impl UpdateStatus {
         if let Some(failure) = &mut self.failure {
             steps::leave_to_an_operator(&mut failure.steps);
         }
-        self.if_killed = None;
         if let Some(start) = situation.start_without_a_process() {
             self.status.steps.retain(|step| step.command != start.command);
             self.status.steps.push(start);

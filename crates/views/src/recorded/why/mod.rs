@@ -19,6 +19,7 @@ pub use self::operator::held_by_a_person;
 pub use self::precedence::{blocker, why};
 pub use self::predecessor::awaiting_predecessor;
 pub use self::request::scheduled;
+pub(crate) use self::request::worker_remedy;
 use crate::domain::reason::Code;
 use crate::event::{Number, Reason, StepDelayed, UpdateParked};
 use crate::lifecycle::measurement::Measurement;

@@ -4,6 +4,7 @@ use super::Why;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
 use crate::lifecycle::state::State;
+use crate::text::commands::apply_command;
 use crate::text::{seconds_between, short_seconds};
 use crate::update::booking::Booking;
 
@@ -55,7 +56,7 @@ fn booked(update: UpdateId, booking: Booking<'_>, now: jiff::Timestamp) -> Optio
     }
 
     let detail = format!("overdue: no worker has picked up the update, which was due at {:.0}", booking.due_at);
-    Some(Why::of(Code::NO_WORKER, detail).remedy(worker_remedy(&update)))
+    Some(Why::of(Code::NO_WORKER, detail).remedy(worker_remedy(&apply_command(update))))
 }
 
 pub fn scheduled(start: jiff::Timestamp) -> Why {
@@ -73,12 +74,12 @@ pub(super) fn status_remedy(other: UpdateId) -> String {
 
 pub(super) fn no_worker(id: &dyn std::fmt::Display, state: &State, now: jiff::Timestamp) -> Why {
     Why::of(Code::NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now)))
-        .remedy(worker_remedy(id))
+        .remedy(worker_remedy(&apply_command(id)))
 }
 
-fn worker_remedy(id: &dyn std::fmt::Display) -> String {
+pub(crate) fn worker_remedy(apply: &str) -> String {
     format!(
         "start a worker that is configured for this event store and this cluster: `esdb-rollout worker`; without a \
-         standing worker: `esdb-rollout apply --update {id}`"
+         standing worker: `{apply}`"
     )
 }
