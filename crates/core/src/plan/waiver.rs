@@ -60,7 +60,7 @@ pub fn refusal(command: &CheckWaived) -> Option<Reason> {
 
     if command.why.as_deref().is_none_or(|why| why.trim().is_empty()) {
         let found = format!("no reason was given for waiving {code}");
-        return refuse(Code::WHY_MISSING, found, "add --why with the reason, which is recorded in the history");
+        return refuse(Code::WHY_MISSING, found, "give the reason for the history, with --why or the field `why`");
     }
     None
 }
