@@ -129,7 +129,12 @@ fn each_node_gets_one_task_after_a_timeout_and_lost_responses() {
     let retry = nodes.retry();
     nodes.mock.wait_for_log(" as pending", WAIT_SECONDS);
     nodes.set_fault("lost-response");
-    assert_ends(retry, 0, &["its old root volume vol-a0"]);
+
+    // The node could have rebooted between the two updates, so no other is replaced before a review.
+    assert_ends(retry, exit::NEEDS_OPERATOR, &["earlierDataUnknown"]);
+    assert_eq!(nodes.replaced().len(), 1);
+    nodes.fixture.run_ok(&["retry", "--yes"]);
+    assert_ends(nodes.fixture.command(&APPLY).spawn("reviewed"), 0, &["its old root volume vol-a0"]);
     nodes.assert_one_task_each();
 }
 

@@ -114,7 +114,7 @@ impl Update {
         self.groups.evolve(folded, retried);
         self.data_losses.evolve(folded, &self.state, retried);
         if self.started_command().is_some() {
-            self.data_losses.evolve_after_command(folded);
+            self.data_losses.evolve_after_command(folded, &self.task);
         }
         self.probe.evolve(folded);
         self.canary.evolve(folded, &self.state, retried);

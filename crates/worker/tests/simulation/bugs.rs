@@ -176,6 +176,8 @@ pub enum Bug {
     ForgetsTheDataLoss,
     /// Plans an update without reading whether an earlier one could not verify a node's data.
     ForgetsTheDoubt,
+    /// Plans an update without reading whether an earlier one gave up the reboot of a failed command.
+    ForgetsTheUnseenReboot,
     /// Repeats a harmful resignation as often as a rollback may.
     KeepsResigning,
     /// Believes that a silent member is only unreachable, whatever its peers report.
@@ -260,6 +262,7 @@ impl Bug {
         (Bug::OverlooksLostData, "data"),
         (Bug::ForgetsTheDataLoss, "data"),
         (Bug::ForgetsTheDoubt, "data"),
+        (Bug::ForgetsTheUnseenReboot, "data"),
         (Bug::KeepsResigning, "failover"),
         (Bug::OverlooksARestart, "restart"),
         (Bug::CountsReservations, "capacity"),

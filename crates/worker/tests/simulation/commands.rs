@@ -155,14 +155,17 @@ impl FaultyPorts {
             Refused::Percent(percent) => self.draw(|r| r.percent(percent)),
         };
 
-        if is_refused && self.shared.faulty.load(Ordering::SeqCst) {
+        let is_faulty = self.shared.faulty.load(Ordering::SeqCst);
+        if is_refused && is_faulty {
             self.shared.observe(|checker, world| checker.command_is_refused(world.now(), run));
             self.crash_point(FaultKind::CrashDuring, planned).await;
             self.crash_point(FaultKind::CrashAfter, planned).await;
             return exits(false).without_effect();
         }
 
+        let times_out = script.times_out && is_faulty && !self.shared.checker(|c| c.has_given_up_a_restart());
         let (takes, succeeds) = self.draw_run(script.takes, script.fails);
+        let succeeds = succeeds && !times_out;
         // Half of the scripts return right after they have restarted the service.
         let until_restart = self.draw(|r| if r.percent(50) { takes } else { r.millis(0, takes.as_millis() as u64) });
         let scheduled_restart = script.restarts_after.map(|(least, most)| self.draw(|r| r.millis(least, most)));
@@ -196,7 +199,11 @@ impl FaultyPorts {
         self.crash_point(FaultKind::CrashAfter, planned).await;
 
         let restarts = scheduled_restart.is_some() || (script.restarts_service && script.declared == Declared::Service);
-        if script.signals && !restarts { exits(succeeds).without_pending_restart() } else { exits(succeeds) }
+        if script.signals && !restarts && !times_out {
+            exits(succeeds).without_pending_restart()
+        } else {
+            exits(succeeds)
+        }
     }
 }
 

@@ -148,6 +148,8 @@ pub struct Checker {
     acknowledged_scavenges: BTreeSet<String>,
     /// Whether the request runs a command that declares no restart.
     pub command_leaves_nodes_serving: bool,
+    /// Whether the command declares a reboot, and is configured to park without one.
+    pub command_may_reboot_late: bool,
     /// Whether the configuration has the instance and address of every node.
     pub maps_nodes: bool,
     /// The replica that is configured in place of a missing voter.
@@ -162,6 +164,8 @@ pub struct Checker {
     pub unreviewed_losses: Vec<(Uuid, usize)>,
     /// Likewise, the nodes whose data could not be verified.
     pub unreviewed_doubts: Vec<(Uuid, usize)>,
+    /// The nodes whose reboot was given up after a failed command, which also bind that update itself.
+    pub unreviewed_reboots: Vec<usize>,
     resignations: Vec<leadership::Resignation>,
     /// When each freeze or thaw was committed, with the end of the freeze.
     freezes: Vec<(Duration, Option<jiff::Timestamp>)>,
@@ -265,6 +269,7 @@ impl Checker {
             paused_idly_for: Duration::ZERO,
             acknowledged_scavenges: BTreeSet::new(),
             command_leaves_nodes_serving: false,
+            command_may_reboot_late: false,
             maps_nodes: false,
             mistaken_replica: None,
             is_undisturbed: false,
@@ -272,6 +277,7 @@ impl Checker {
             skipped: BTreeSet::new(),
             unreviewed_losses: Vec::new(),
             unreviewed_doubts: Vec::new(),
+            unreviewed_reboots: Vec::new(),
             resignations: Vec::new(),
             freezes: Vec::new(),
             hazards: Vec::new(),

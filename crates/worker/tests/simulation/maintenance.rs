@@ -50,6 +50,8 @@ pub struct Script {
     /// Percent of the runs that exit with an error, after all their effects.
     pub fails: u32,
     pub refused: Refused,
+    /// Its runs fail, with the restart pending, until an update has given up a restart.
+    pub times_out: bool,
     /// The node whose instance it replaces.
     pub replaces: Option<usize>,
 }
@@ -66,6 +68,7 @@ impl Script {
         parks: false,
         fails: 0,
         refused: Refused::Never,
+        times_out: false,
         replaces: None,
     };
 
@@ -87,6 +90,10 @@ impl Script {
         restarts_after: Some((105_000, 110_000)),
         ..Script::PATCH
     };
+
+    /// Times out while EC2 replaces the root volume. A later run finds nothing left to do.
+    pub const IMAGE: Script =
+        Script { declared: Declared::Machine, signals: true, parks: true, times_out: true, ..Script::NO_RESTART };
 
     /// Leaves the node serving.
     pub const INSPECT: Script = Script { declared: Declared::Nothing, restarts_service: false, ..Script::UPGRADE };
@@ -188,12 +195,21 @@ fn script(r: &mut Random) -> Script {
         signals: r.percent(50),
         parks: r.percent(20),
         fails: if r.percent(20) { 30 } else { 0 },
+        times_out: false,
         replaces: None,
         refused: match r.below(10) {
             0 | 1 => Refused::Reruns,
             2 => Refused::Percent(30),
             _ => Refused::Never,
         },
+    }
+}
+
+/// In some later seeds, the command times out before its reboot.
+pub fn draw_timeout(s: &mut Scenario) {
+    let is_drawn = Random::named(s.seed, "command timeout").percent(25) && s.is_a_later_seed();
+    if s.script.declared == Declared::Machine && (is_drawn || std::env::var_os("ESDB_ROLLOUT_TIMES_OUT").is_some()) {
+        s.script = Script { replaces: s.script.replaces, ..Script::IMAGE };
     }
 }
 

@@ -535,7 +535,9 @@ impl Play {
             }
             Cue::Election => self.is_recorded("ElectionRequested"),
             Cue::CanaryLeads => self.is_recorded("CanaryStarted"),
-            Cue::DataDoubt => self.shared.checker(|c| !c.unreviewed_doubts.is_empty()),
+            Cue::DataDoubt => {
+                self.shared.checker(|c| !c.unreviewed_doubts.is_empty() || !c.unreviewed_reboots.is_empty())
+            }
             Cue::DataLoss => self.shared.checker(|c| !c.unreviewed_losses.is_empty()),
             Cue::SecondNode => self.shared.checker(|c| {
                 let history = c.histories.get(&self.update).into_iter().flatten();
@@ -1321,6 +1323,7 @@ fn create_checker(scenario: &Scenario, cluster: &SimWorld) -> Checker {
     checker.mistaken_replica = scenario.mistaken_replica;
     checker.command_leaves_nodes_serving =
         scenario.script.declared == Declared::Nothing && scenario.request.get("run").is_some();
+    checker.command_may_reboot_late = scenario.script.declared == Declared::Machine && scenario.script.parks;
     checker.is_undisturbed =
         scenario.world.faults.is_empty() && scenario.all_acts().all(|act| matches!(act, Act::Command(_)));
 

@@ -541,6 +541,7 @@ impl Scenario {
         lasting::draw_replacing_command(&mut s);
         draw_license_server(&mut s);
         crate::bookings::draw(&mut s);
+        crate::maintenance::draw_timeout(&mut s);
         s
     }
 

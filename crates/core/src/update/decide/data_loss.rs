@@ -1,5 +1,7 @@
 //! The gate that keeps an update from stopping voters after an earlier update has found a node without its data, or
 //! could not verify it. The same cause, such as a wrong `/etc/fstab`, may affect the other nodes too.
+//!
+//! A reboot that this update no longer waits for counts as well, because a retry would find the command's work done.
 
 use super::DecisionContext;
 use crate::domain::data_loss::Unreviewed;
@@ -50,8 +52,8 @@ impl DecisionContext<'_> {
 
         let rollback_at = if self.update.spec.rolls_back.is_some() { self.state.requested_at } else { None };
         let precedes_the_rollback = |found_at| rollback_at.is_some_and(|rollback_at| found_at < rollback_at);
-        let mut findings = self.update.data_losses.earlier.findings();
-        if !findings.any(|(affected, found_at)| affected != node && !precedes_the_rollback(found_at)) {
+        let unreviewed = self.update.data_losses.at_the_gate(self.observed.update);
+        if !unreviewed.findings().any(|(affected, found_at)| affected != node && !precedes_the_rollback(found_at)) {
             return None;
         }
 
@@ -65,7 +67,8 @@ impl DecisionContext<'_> {
 
     /// Parks before the step `next` if there is any finding. All are named, because a retry reviews them all.
     fn park_for_review(&self, next: &str) -> Option<Decision> {
-        let earlier = &self.update.data_losses.earlier;
+        let id = self.observed.update;
+        let earlier = self.update.data_losses.at_the_gate(id);
         let has_findings = earlier.findings().next().is_some();
         if !has_findings {
             return None;
@@ -73,7 +76,6 @@ impl DecisionContext<'_> {
 
         let code = if earlier.losses.is_empty() { Code::EARLIER_DATA_UNKNOWN } else { Code::EARLIER_DATA_LOSS };
         let found = format!("{earlier}; {next}");
-        let id = self.observed.update;
         let remedy = format!(
             "check that every node has its volume mounted, also after a start (findmnt, /etc/fstab), then continue: \
              `esdb-rollout retry {id}`; or end the update: `esdb-rollout cancel {id}`"

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::Folded;
+use super::task::TaskState;
 use crate::domain::catch_up::DataKept;
 use crate::domain::data_loss::{DataDoubt, DataLoss, Unreviewed};
 use crate::domain::ids::{NodeName, UpdateId};
@@ -16,7 +17,9 @@ use crate::update::Update;
 #[derive(Clone, Debug, Default)]
 pub(in crate::update) struct DataLosses {
     /// The findings of earlier updates, until an operator retries this update at their gate.
-    pub earlier: Unreviewed,
+    earlier: Unreviewed,
+    /// The nodes that this update's failed command may reboot while nothing checks their data, until that same retry.
+    unseen_reboots: BTreeMap<NodeName, jiff::Timestamp>,
     /// The losses of this update, until an operator retries it while it is on hold.
     own: BTreeMap<NodeName, jiff::Timestamp>,
     /// The doubts of this update, until an operator approves at the gate `dataUnknown`.
@@ -46,28 +49,45 @@ impl DataLosses {
             Some(Event::ApprovalGranted(_)) if state.end.is_none() && state.broken.is_none() => {
                 self.own_doubts.retain(|node, _| state.data_unknown.iter().any(|(_, unknown)| unknown == node));
             }
-            _ if retried == Some(GateName::DataLoss) => self.earlier = Unreviewed::default(),
+            _ if retried == Some(GateName::DataLoss) => {
+                self.earlier = Unreviewed::default();
+                self.unseen_reboots.clear();
+            }
             _ if self.is_on_hold && state.failure.is_none() => self.own.clear(),
             _ => {}
         }
         self.is_on_hold = state.held();
     }
 
-    /// Folds an event that follows the start of the current node's command.
-    pub fn evolve_after_command(&mut self, folded: Folded<'_>) {
-        if let Some(Event::NodeFailed(failed)) = folded.event
-            && reason::is_instance_gone(&failed.code)
-        {
-            self.lost_instances.insert(failed.node.clone(), folded.recorded.at);
+    /// Folds an event that follows the start of the current node's command. `task` must not include it yet.
+    pub fn evolve_after_command(&mut self, folded: Folded<'_>, task: &TaskState) {
+        match folded.event {
+            Some(Event::NodeFailed(e)) if reason::is_instance_gone(&e.code) => {
+                self.lost_instances.insert(e.node.clone(), folded.recorded.at);
+            }
+            Some(Event::RestartNotSeen(e)) if task.may_reboot_late() => {
+                self.unseen_reboots.insert(e.node.clone(), folded.recorded.at);
+            }
+            _ => {}
         }
+    }
+
+    /// The findings that this update must have reviewed at its gate. `id` is its id.
+    pub fn at_the_gate(&self, id: UpdateId) -> Unreviewed {
+        let mut findings = self.earlier.clone();
+        for (node, at) in &self.unseen_reboots {
+            findings.doubts.retain(|doubt| doubt.node != *node);
+            findings.doubts.push(DataDoubt { node: node.clone(), update: id, at: *at });
+        }
+        findings
     }
 }
 
 impl Update {
     /// The findings that bind the next update, with each node's latest loss and doubt. `id` is this update's id.
     pub fn unreviewed_data_losses(&self, id: UpdateId) -> Unreviewed {
-        let DataLosses { earlier, own, own_doubts, lost_instances, .. } = &self.data_losses;
-        let Unreviewed { mut losses, mut doubts } = earlier.clone();
+        let DataLosses { own, own_doubts, lost_instances, .. } = &self.data_losses;
+        let Unreviewed { mut losses, mut doubts } = self.data_losses.at_the_gate(id);
 
         losses.retain(|loss| !own.contains_key(&loss.node));
         losses.extend(own.iter().map(|(node, at)| DataLoss { node: node.clone(), update: id, at: *at }));

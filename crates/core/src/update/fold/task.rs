@@ -8,7 +8,9 @@ use super::{Folded, IntentRecord, ends_a_node_update};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::reason;
 use crate::domain::time::Moment;
-use crate::event::{CommandTerms, DeclaredRestart, Event, Operation, Outcome, Run, TaskEnded};
+use crate::event::{
+    CommandTerms, DeclaredRestart, Event, OnRestartTimeout, Operation, Outcome, RestartKind, Run, TaskEnded,
+};
 use crate::update::features::scavenge::ScavengeState;
 use crate::update::{LastRun, Update};
 
@@ -61,6 +63,14 @@ impl Update {
 }
 
 impl TaskState {
+    /// Whether a command that has not succeeded may still reboot its node, at any time. With `park`, its configuration
+    /// says that the time limit proves nothing. For example, EC2 continues to replace a root volume after a timeout.
+    pub fn may_reboot_late(&self) -> bool {
+        let Some(PendingRestart { declared, .. }) = &self.restart else { return false };
+        let has_succeeded = self.run.as_ref().is_some_and(|run| run.ended == Some(Outcome::Succeeded));
+        !has_succeeded && declared.kind == RestartKind::Machine && declared.on_timeout == OnRestartTimeout::Park
+    }
+
     pub fn evolve(&mut self, folded: Folded<'_>) {
         self.scavenge.evolve(folded);
         match folded.event {

@@ -41,6 +41,7 @@ impl Bug {
             Bug::TreatsBootingAsServing => cluster::slow_boot(seed),
             Bug::OverlooksLostData => cluster::voter_comes_back_empty(seed),
             Bug::ForgetsTheDoubt => cluster::update_after_a_doubt(seed),
+            Bug::ForgetsTheUnseenReboot => cluster::update_after_an_unseen_reboot(seed),
             Bug::KeepsResigning => cluster::replication_ports_are_closed(seed),
             Bug::ForgetsTheDataLoss => cluster::update_after_a_data_loss(seed),
             Bug::OverlooksARestart => cluster::voter_restarts_before_the_worker(seed),

@@ -32,6 +32,9 @@ impl Bug {
             (Bug::ForgetsTheDataLoss | Bug::ForgetsTheDoubt, "CaughtUp") => {
                 event.data["dataKept"]["kept"] = json!("yes")
             }
+            (Bug::ForgetsTheUnseenReboot, "TaskEnded") if event.data["restartPending"].is_object() => {
+                event.data["restartPending"]["onTimeout"] = json!("continue");
+            }
             _ => {}
         }
     }

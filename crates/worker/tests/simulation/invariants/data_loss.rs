@@ -1,11 +1,11 @@
 //! The part of the `data` rule that spans updates: after a node has lost its data, or may have, no later update
 //! selects another voter, and no canary is elected, until an operator has reviewed that. A node may have lost its data
-//! if its instance was terminated during a command.
+//! if its instance was terminated during a command, or if a failed command may reboot it while no update waits for that.
 
 use uuid::Uuid;
 
 use super::canary::is_recovery;
-use super::runs::COMMAND;
+use super::runs::{COMMAND, RunState};
 use super::{Checker, Entry, answered_by, is_follow_up, operation};
 use crate::policy::decides_failure;
 
@@ -52,6 +52,9 @@ impl Checker {
                 self.unreviewed_doubts.push((update, n));
             }
             ("NodeFailed", Some(n)) if is_unconfirmed(entry) => self.unreviewed_doubts.push((update, n)),
+            ("RestartNotSeen", Some(n)) if self.command_may_reboot_late && self.has_failed_its_command(n) => {
+                self.unreviewed_reboots.push(n);
+            }
             ("ApprovalGranted", _) => self.review_by_approval(update, entry),
             ("UpdatePlanned", _) => self.review_by_waivers(update),
             ("RetryRequested", _) => self.review_by_retry(update, entry),
@@ -63,6 +66,16 @@ impl Checker {
     fn has_run_its_command(&self, n: usize) -> bool {
         let Some(selected) = self.last_of(n, &["NodeSelected"]) else { return false };
         self.runs.iter().any(|run| run.what == COMMAND && run.node == n && run.began >= selected.at)
+    }
+
+    /// Whether the latest run of the command on node `n` has really failed.
+    fn has_failed_its_command(&self, n: usize) -> bool {
+        let latest = self.runs.iter().rfind(|run| run.what == COMMAND && run.node == n);
+        latest.is_some_and(|run| run.state == RunState::Failed)
+    }
+
+    pub fn has_given_up_a_restart(&self) -> bool {
+        self.histories.values().flatten().any(|e| e.kind == "RestartNotSeen")
     }
 
     /// An approval reviews the doubts of its update, if it responds to a gate that follows the latest doubt.
@@ -88,6 +101,7 @@ impl Checker {
         }
         if waives("earlierDataUnknown") {
             self.unreviewed_doubts.clear();
+            self.unreviewed_reboots.clear();
         }
     }
 
@@ -96,6 +110,7 @@ impl Checker {
 
         let reviews_earlier_updates = answered_by(history, retry).is_some_and(|e| e.text("gate") == "dataLoss");
         if reviews_earlier_updates {
+            self.unreviewed_reboots.clear();
             self.unreviewed_doubts.retain(|(origin, _)| *origin == update);
             self.unreviewed_losses.retain(|(origin, _)| *origin == update);
         }
@@ -122,7 +137,8 @@ impl Checker {
                 if operation(history) == "Scavenge" || self.command_leaves_nodes_serving {
                     return None;
                 }
-                let (_, affected) = unreviewed.find(|(origin, affected)| *origin != update && *affected != n)?;
+                let earlier = unreviewed.filter(|(origin, _)| *origin != update).map(|(_, affected)| affected);
+                let affected = earlier.chain(&self.unreviewed_reboots).find(|affected| **affected != n)?;
                 Some(format!("{} is selected, and {} may have lost its data", self.names[n], self.names[*affected]))
             }
             ("UpdateParked", _) if entry.text("gate") == "dataLoss" => {

@@ -46,7 +46,7 @@ impl Case {
             self.check_group_incident(incident, played)
         } else if setup.doubted {
             self.check_code_and_stops("code=earlierDataUnknown", 3, played)
-        } else if setup.replacing {
+        } else if setup.replacing || matches!(setup.operation, Operation::Image | Operation::HeldImage) {
             self.check_code_and_stops("code=earlierDataUnknown", 0, played)
         } else if setup.unvalidated {
             self.check_code_and_stops("serverLicense", 3, played)

@@ -84,8 +84,8 @@ impl Case {
             s.ends_within = ENDS_WITHIN;
         }
 
-        if self.setup.unvalidated {
-            // Only after the repair does an operator resume.
+        if self.setup.unvalidated || self.setup.operation == Operation::HeldImage {
+            // Only after the repair does an operator resume or retry.
             s.heal_at = Duration::from_secs(300);
             s.ends_within = ENDS_WITHIN;
         }
@@ -342,6 +342,15 @@ impl Operation {
             Self::NoRestart => {
                 run(Script::NO_RESTART);
                 s.operator = Some(PROMPT_OPERATOR);
+            }
+            Self::Image => {
+                run(Script::IMAGE);
+                s.cued.push((Cue::DataDoubt, Duration::ZERO, Act::Command(Command::Supersede)));
+                s.operator = Some(PROMPT_OPERATOR);
+            }
+            Self::HeldImage => {
+                run(Script::IMAGE);
+                s.request["onFailure"] = json!("hold");
             }
         }
         s.request["cluster"] = json!("prod");

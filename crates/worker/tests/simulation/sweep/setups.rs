@@ -23,6 +23,10 @@ pub enum Operation {
     RefusedRerun,
     /// A command whose declared restart never comes, so that an operator has to retry the update.
     NoRestart,
+    /// A command that times out before its reboot. An operator ends the wait, and supersedes the update.
+    Image,
+    /// The same, but the update holds after the failure, and is retried.
+    HeldImage,
 }
 
 /// What happens to an `apply`, besides the crash.
@@ -317,7 +321,9 @@ fn with_cluster_faults(plain: Setup) -> Vec<Setup> {
         | Operation::Patch
         | Operation::RefusedPatch
         | Operation::RefusedRerun
-        | Operation::NoRestart => Vec::new(),
+        | Operation::NoRestart
+        | Operation::Image
+        | Operation::HeldImage => Vec::new(),
     }
 }
 
@@ -351,7 +357,9 @@ fn run_by_apply(full: Setup) -> impl Iterator<Item = Setup> {
     let variants: &[Apply] = match full.operation {
         Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
         Scavenge | Patch => &[Apply::Recovered, Apply::TimedOut],
-        Restart | Reboot | Inspect | Upgrade | RefusedPatch | RefusedRerun | NoRestart => &[Apply::Repeated],
+        Restart | Reboot | Inspect | Upgrade | RefusedPatch | RefusedRerun | NoRestart | Image | HeldImage => {
+            &[Apply::Repeated]
+        }
     };
     let with_cleanups = Setup { probe: false, group: full.operation == Resize, ..full };
     variants.iter().map(move |apply| Setup { apply: Some(*apply), ..with_cleanups })
@@ -410,5 +418,7 @@ fn rare_setups() -> Vec<Setup> {
         Setup { unvalidated: true, ..resize },
         Setup { booked: true, ..resize },
         Setup { booked: true, restricted: true, ..resize },
+        Setup { operation: Operation::Image, ..resize },
+        Setup { operation: Operation::HeldImage, ..resize },
     ]
 }

@@ -10,6 +10,8 @@ use serde_json::json;
 use super::{SECOND, requesting};
 use crate::bugs::Bug;
 use crate::lasting::{Damage, LastingFault};
+use crate::maintenance::Script;
+use crate::operator::Operator;
 use crate::preconditions::Hazard;
 use crate::scenario::{Act, Command, Cue, Scenario};
 
@@ -85,6 +87,14 @@ pub fn voter_comes_back_empty(seed: u64) -> Scenario {
 
 pub fn update_after_a_doubt(seed: u64) -> Scenario {
     Scenario { heal_at: Duration::from_secs(600), ..Scenario::calm(seed) }.with_update_after_doubt()
+}
+
+pub fn update_after_an_unseen_reboot(seed: u64) -> Scenario {
+    let mut s = Scenario { heal_at: Duration::from_secs(900), script: Script::IMAGE, ..Scenario::calm(seed) };
+    s.request = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+    s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
+    s.cued.push((Cue::DataDoubt, Duration::ZERO, Act::Command(Command::Supersede)));
+    s
 }
 
 pub fn replication_ports_are_closed(seed: u64) -> Scenario {
