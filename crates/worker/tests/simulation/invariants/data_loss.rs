@@ -145,6 +145,7 @@ impl Checker {
                 let mut other_updates = self.histories.iter().filter(|(id, _)| **id != update);
                 let has_cause = if entry.text("code") == "earlierDataUnknown" {
                     other_updates.any(|(_, events)| has_cause_for_doubt(events))
+                        || (self.command_may_reboot_late && self.has_given_up_a_restart())
                 } else {
                     other_updates.flat_map(|(_, events)| events).any(|e| data_kept(e) == Some("no"))
                 };
