@@ -7,6 +7,7 @@
 pub(crate) mod access;
 pub(crate) mod admissions;
 pub(crate) mod append;
+pub(crate) mod audit_trail;
 pub(crate) mod bookings;
 pub(crate) mod deleted_id;
 pub(crate) mod failure;
@@ -18,6 +19,7 @@ pub(crate) mod freeze;
 pub(crate) mod kept_nodes;
 pub(crate) mod missing_worker;
 pub(crate) mod names;
+pub(crate) mod origin;
 pub(crate) mod plan;
 pub(crate) mod poll;
 pub(crate) mod queue;

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::app::origin::VERSION;
 use crate::cli::args::global::Global;
 use crate::cli::args::worker::WorkerArgs;
 use crate::cli::args::{help, hints, parsing, yes};
@@ -31,7 +32,7 @@ Examples:
 
 /// Rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.
 #[derive(Debug, Parser)]
-#[command(name = "esdb-rollout", version, max_term_width = 120, after_help = AFTER_HELP)]
+#[command(name = "esdb-rollout", version = VERSION.as_str(), max_term_width = 120, after_help = AFTER_HELP)]
 #[command(after_long_help = format!("{AFTER_HELP}\n\n{EXAMPLES}"))]
 pub struct CommandLine {
     #[command(flatten)]

@@ -5,6 +5,7 @@ use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::app::failure::Failure;
+use crate::app::origin::VERSION;
 use crate::cli::args::parsing;
 use crate::cli::command_line::CliCommand;
 use crate::cli::commands::rehearse;
@@ -20,7 +21,7 @@ const WITHOUT_AWS_NOTE: &str = "built without the AWS client, so EC2 is simulate
 
 /// Rehearse an update of an EventStoreDB (KurrentDB) cluster, without the AWS client
 #[derive(Debug, Parser)]
-#[command(name = "esdb-rollout", version, max_term_width = 120)]
+#[command(name = "esdb-rollout", version = VERSION.as_str(), max_term_width = 120)]
 #[command(after_help = "The other commands need the full program: cargo install --locked --path .")]
 pub struct FirstLook {
     /// The subcommand.

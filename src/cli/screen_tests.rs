@@ -52,6 +52,7 @@ fn events_in(path: &str) -> Vec<Value> {
     let lines = read(path);
     let mut events: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     events[0]["data"]["by"] = "ada".into();
+    events[0]["metadata"]["origin"] = json!({ "user": "ada" });
     events
 }
 
@@ -69,7 +70,8 @@ fn until(mut events: Vec<Value>, event_type: &str) -> Vec<Value> {
 fn with_pause(mut events: Vec<Value>, by: &str, why: &str) -> Vec<Value> {
     let metadata = events.last().unwrap()["metadata"].clone();
     let data = json!({ "by": by, "why": why });
-    events.push(json!({ "type": "PauseRequested", "data": data, "metadata": { "at": metadata["at"] } }));
+    let of_command = json!({ "at": metadata["at"], "origin": { "user": by } });
+    events.push(json!({ "type": "PauseRequested", "data": data, "metadata": of_command }));
     events.push(json!({ "type": "UpdatePaused", "data": data, "metadata": metadata }));
     events
 }

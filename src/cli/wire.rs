@@ -12,6 +12,7 @@ use tokio::sync::OnceCell;
 use self::no_access::NoAccess;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
+use crate::app::origin;
 use crate::app::poll::ClusterClients;
 use crate::cli::args::worker::{WorkerArgs, own_instance_from_environment};
 use crate::cli::output::print::note;
@@ -76,7 +77,8 @@ pub(super) fn store_config(config: &Config, connection_name: &str) -> Result<Sto
 /// Creates a client for the configured event store.
 pub fn store(config: &Config, connection_name: &str) -> Result<EventStoreLog, Failure> {
     let created = EventStoreLog::new(store_config(config, connection_name)?);
-    created.map_err(|e| Failure::usage(e).during("the event store"))
+    let log = created.map_err(|e| Failure::usage(e).during("the event store"))?;
+    Ok(log.with_origin(origin::of_this_process()))
 }
 
 /// Creates a client that connects to a cluster as an application does, for the write probe.

@@ -46,6 +46,7 @@ use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{Incarnation, NodeName, UpdateId, WorkerName};
+use crate::domain::origin::Origin;
 use crate::domain::quorum::Voters;
 use crate::domain::reason::WRITE_GAP;
 use crate::esdb::{ClientConfigError, EventStoreLog, HttpAdmin, ProbeError, Seen};
@@ -222,7 +223,8 @@ async fn run_update(
     let seed = options.sim_options.seed;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
     // The worker has minimal permissions, and the probe has an application's permissions.
-    let log = EventStoreLog::new(stage.store("rehearsal", WORKER))?;
+    let log = EventStoreLog::new(stage.store("rehearsal", WORKER))?
+        .with_origin(Origin { user: Some("rehearsal".to_owned()), ..Origin::default() });
     let application = Application::start(stage, clock.clone()).await?;
     let writer = |number| Writer {
         worker: WorkerName(format!("rehearsal-{number}")),

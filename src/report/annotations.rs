@@ -18,9 +18,11 @@ use crate::event::{
 use crate::lifecycle::measurement::Measurement;
 use crate::lifecycle::state::{Recorded, State};
 use crate::update::{Activity, History, describe_foreign_change};
+use crate::views::attribution::{Attribution, brief_origin};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
 use crate::views::operation::{on_node, with_arguments};
 use crate::views::operator_actions::gate_position;
+use crate::views::origins;
 use crate::views::progress::Progress;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
@@ -94,7 +96,8 @@ impl Wait {
         self.to = recorded.at.clamp(self.from, self.to);
         self.is_over = true;
         if let Some(Event::ApprovalGranted(granted)) = recorded.event() {
-            self.description = html! { (self.description) "; approved by " (who(granted.by.as_deref())) };
+            let approver = Attribution { by: granted.by.as_deref(), origin: recorded.origin.as_deref() };
+            self.description = html! { (self.description) "; approved by " (who(approver)) };
         }
     }
 }
@@ -126,7 +129,7 @@ impl Note {
 }
 
 /// Returns `None` unless an update in this state has a wait that the timeline shows.
-fn wait_cause(update: UpdateId, state: &State, at: Timestamp) -> Option<WaitCause> {
+fn wait_cause(update: UpdateId, state: &State, folded: &[Recorded], at: Timestamp) -> Option<WaitCause> {
     let why = blocker(update, state, at)?;
     let is_down = state.current.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
     let is_reported = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
@@ -135,7 +138,7 @@ fn wait_cause(update: UpdateId, state: &State, at: Timestamp) -> Option<WaitCaus
         _ if state.parked.is_some() || state.broken.is_some() => {
             (WaitKind::Parked, html! { "The update needed attention: " (why.detail) })
         }
-        reason::PAUSED => (WaitKind::Paused, paused(state)),
+        reason::PAUSED => (WaitKind::Paused, paused(state, folded)?),
         reason::APPROVAL_AWAITED => {
             let gate = state.awaited.as_ref().map(|awaited| gate_position(awaited.gate)).unwrap_or_default();
             (WaitKind::Gate, html! { "The update waited for approval " (gate) })
@@ -152,14 +155,14 @@ fn wait_cause(update: UpdateId, state: &State, at: Timestamp) -> Option<WaitCaus
     Some(WaitCause { kind, code: why.code, description })
 }
 
-fn paused(state: &State) -> Markup {
-    let by = state.paused.as_ref().and_then(|paused| paused.by.as_deref());
-    let why = state.paused.as_ref().and_then(|paused| paused.why.as_deref());
-    html! {
+fn paused(state: &State, folded: &[Recorded]) -> Option<Markup> {
+    let paused = state.paused.as_ref()?;
+    let why = paused.why.as_deref();
+    Some(html! {
         @if state.foreign.is_some() { "The update paused automatically" @if let Some(why) = why { ": " (why) } }
-        @else if by == Some(PAUSED_BY_APPLY) { "Paused" @if let Some(why) = why { ": " bdi { (why) } } }
-        @else { "Paused by " (who(by)) @if let Some(why) = why { ": " (quotation(why)) } }
-    }
+        @else if paused.by.as_deref() == Some(PAUSED_BY_APPLY) { "Paused" @if let Some(why) = why { ": " bdi { (why) } } }
+        @else { "Paused by " (who(origins::of_pause(paused, folded))) @if let Some(why) = why { ": " (quotation(why)) } }
+    })
 }
 
 /// The nodes that were unresponsive when a delay or park was recorded. The current node is omitted, because its own row
@@ -181,10 +184,10 @@ fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<No
 pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
     let mut state = State::default();
     let mut waits: Vec<Wait> = Vec::new();
-    for recorded in history.recorded() {
+    for (position, recorded) in history.recorded().iter().enumerate() {
         let previous_event_at = state.last_at.unwrap_or(recorded.at);
         state.evolve(recorded);
-        let cause = wait_cause(update, &state, recorded.at);
+        let cause = wait_cause(update, &state, &history.recorded()[..=position], recorded.at);
 
         if let Some(open) = waits.last_mut().filter(|wait| !wait.is_over) {
             if cause.as_ref().is_some_and(|cause| open.continues(cause, recorded)) {
@@ -397,7 +400,7 @@ fn notes_of_events(progress: &Progress, history: &History) -> Vec<Note> {
 fn note_of_event(recorded: &Recorded, event: &Event, progress: &Progress, history: &History) -> Option<Note> {
     let description = match event {
         Event::UpdateRequested(e) if recorded.revision == Revision(0) => html! {
-            (who(e.by.as_deref())) " requested " (request_summary(progress, e))
+            (who(origins::of_request(history.recorded())?)) " requested " (request_summary(progress, e))
             @if let Some(why) = &e.why { ": " (quotation(why)) }
         },
         Event::RollbackRequested(_) | Event::CancelRequested(_) => {
@@ -405,7 +408,10 @@ fn note_of_event(recorded: &Recorded, event: &Event, progress: &Progress, histor
             html! { (what) @if let Some(why) = &why { ": " (quotation(why)) } }
         }
         Event::WorkerAssigned(e) if e.reason == AssignedBecause::Silent => {
-            html! { "Worker " bdi { (e.worker) } " took over after the previous worker’s lease expired" }
+            html! {
+                "Worker " bdi { (e.worker) } " took over after the previous worker’s lease expired"
+                @if let Some(origin) = &recorded.origin { ", run by " bdi { (brief_origin(origin)) } }
+            }
         }
         Event::InstanceStartFailed(e) => {
             html! { bdi { (e.node) } " failed to start as " (e.instance_type) ": " (e.code) }

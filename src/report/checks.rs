@@ -5,7 +5,8 @@ use maud::{Markup, html};
 use super::text::{capitalize, list, moment, quotation, who};
 use crate::domain::words::count;
 use crate::event::{CheckOutcome, PlannedCheck, Severity};
-use crate::lifecycle::state::State;
+use crate::lifecycle::state::{Recorded, State};
+use crate::views::origins;
 use crate::views::plan::{has_passed, node_label, passed_parts};
 
 /// The same label that `plan` shows for the check.
@@ -32,7 +33,7 @@ fn grouped_findings<'a>(checks: &[&'a PlannedCheck]) -> Vec<(&'a PlannedCheck, V
     groups
 }
 
-fn finding(check: &PlannedCheck, nodes: &[&str]) -> Markup {
+fn finding(check: &PlannedCheck, nodes: &[&str], history: &[Recorded]) -> Markup {
     let unknown = if check.outcome == Some(CheckOutcome::Unknown) { "unknown: " } else { "" };
     html! {
         li {
@@ -43,9 +44,10 @@ fn finding(check: &PlannedCheck, nodes: &[&str]) -> Markup {
                     (unknown) (check.found) " " code.soft { (check.code) }
                 }
                 @if let Some(wanted) = &check.wanted { p.soft { "Expected: " (wanted) } }
-                @if check.waived_by.is_some() {
+                @if let Some(by) = &check.waived_by {
                     p {
-                        "Waived by " (who(check.waived_by.as_deref()))
+                        "Waived by "
+                        @if let Some(operator) = origins::of_waived_check(check, history) { (who(operator)) } @else { (by) }
                         @if let Some(until) = check.until { " until " (moment(until)) " UTC" }
                         @if let Some(why) = &check.why { ": " (quotation(why)) } @else { ", no reason given" }
                     }
@@ -55,7 +57,7 @@ fn finding(check: &PlannedCheck, nodes: &[&str]) -> Markup {
     }
 }
 
-pub fn checks(state: &State) -> Markup {
+pub fn checks(state: &State, history: &[Recorded]) -> Markup {
     let Some(plan) = &state.plan else { return html! {} };
     let (passed, others): (Vec<_>, Vec<_>) = plan.checks.iter().partition(|check| has_passed(check));
     html! {
@@ -64,7 +66,7 @@ pub fn checks(state: &State) -> Markup {
             @if others.is_empty() {
                 p { "All checks passed." }
             } @else {
-                ul.rows { @for (check, nodes) in grouped_findings(&others) { (finding(check, &nodes)) } }
+                ul.rows { @for (check, nodes) in grouped_findings(&others) { (finding(check, &nodes, history)) } }
             }
             details {
                 summary { (count(passed.len(), "check")) " passed" }

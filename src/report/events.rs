@@ -27,7 +27,7 @@ pub fn events(history: &History) -> Markup {
                     @for day in days {
                         tbody {
                             tr { th colspan="5" scope="rowgroup" { @if let Some(first) = day.first() { (utc_day(first.at)) } } }
-                            @for line in day.iter().map(|recorded| Line::in_history(recorded, history)) {
+                            @for line in day.iter().map(|recorded| Line::with_origin(recorded, history)) {
                                 tr {
                                     td { (utc_time(line.at)) }
                                     td { (line.revision) }

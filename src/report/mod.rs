@@ -73,7 +73,7 @@ pub fn render(account: &UpdateStatus, full_history: &History, at: Timestamp, zon
                     (nodes::nodes(progress, &state, full_history, &node_updates, began, at))
                     (elections::elections(progress, &state, full_history, &node_updates, began))
                     (operator_actions::operator_actions(history, began))
-                    (checks::checks(&state))
+                    (checks::checks(&state, history))
                     (events::events(full_history))
                 }
                 footer {

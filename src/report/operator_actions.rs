@@ -11,6 +11,7 @@ use crate::domain::ids::Revision;
 use crate::event::{Event, Reason};
 use crate::lifecycle::state::{Body, Recorded};
 use crate::views::operator_actions::{OperatorAction, gate_position};
+use crate::views::origins;
 use crate::views::why::PAUSED_BY_APPLY;
 
 struct ActionRow<'a> {
@@ -25,9 +26,9 @@ struct ActionRow<'a> {
 
 /// Describes an operator action and returns its reason. Returns `None` for other events.
 pub fn operator_action(recorded: &Recorded, history: &[Recorded]) -> Option<(Markup, Option<String>)> {
-    let OperatorAction { by, action, why, .. } = OperatorAction::of(recorded, history)?;
-    let who = html! { strong { @if let Some(by) = by { bdi { (by) } } @else { "An unknown user" } } };
-    Some((html! { (who) " " bdi { (action) } }, why))
+    let OperatorAction { action, why, .. } = OperatorAction::of(recorded, history)?;
+    let who = origins::of_event(recorded, history)?.full();
+    Some((html! { strong { bdi { (who) } } " " bdi { (action) } }, why))
 }
 
 /// Describes a pause or resumption by `apply`. Its `by` only marks it as such, and its reason names the person.

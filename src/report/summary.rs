@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use maud::{Markup, html};
 
 use super::nodes::result;
-use super::text::{capitalize, list, moment, quotation, remedy, span, who};
+use super::text::{capitalize, list, moment, quotation, remedy, span};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::reason::SPACE_RECLAIMED;
 use crate::domain::words::count;
@@ -16,6 +16,7 @@ use crate::lifecycle::state::{Body, End, Recorded, State};
 use crate::update::History;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::{noun, options, with_arguments};
+use crate::views::origins;
 use crate::views::progress::Progress;
 use crate::views::status::is_of_the_cluster;
 use crate::views::steps::{end_first, marked_lines};
@@ -325,7 +326,7 @@ pub fn summary(
                 dd { (request_summary(progress, state)) }
                 dt { "Requested by" }
                 dd {
-                    (who(progress.by.as_deref()))
+                    @if let Some(requester) = origins::of_request(history.recorded()) { bdi { (requester.full()) } } @else { "an unknown user" }
                     @if let Some(why) = &progress.why { ": " (quotation(why)) } @else { ", no reason given" }
                     @if let Some(requested_at) = requested_earlier { p.soft { "Requested on " (moment(requested_at)) " UTC" } }
                 }

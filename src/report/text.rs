@@ -4,6 +4,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, Zoned};
 use maud::{Markup, html};
 
+use crate::views::attribution::Attribution;
 use crate::views::plain;
 
 /// Removes ANSI escape sequences from HTML, and replaces bidirectional overrides and all control characters except line
@@ -70,9 +71,9 @@ pub fn quotation(words: &str) -> Markup {
     html! { q.said { (words) } }
 }
 
-/// Renders a user name, or a placeholder if there is none.
-pub fn who(by: Option<&str>) -> Markup {
-    html! { @if let Some(by) = by { bdi { (by) } } @else { "an unknown user" } }
+/// Renders who has done something, with the origin unless that confirms their name.
+pub fn who(attribution: Attribution<'_>) -> Markup {
+    html! { bdi { (attribution.brief()) } }
 }
 
 fn day(at: &Zoned) -> String {

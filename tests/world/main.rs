@@ -4,6 +4,7 @@
 mod apply;
 mod architecture;
 mod as_typed;
+mod audit_trail;
 mod commands;
 mod completeness;
 mod containers;

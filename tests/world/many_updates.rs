@@ -1,4 +1,4 @@
-//! `status` and `list` do not slow down as updates accumulate behind a request that waits.
+//! `status` and `list` do not slow down as updates accumulate behind a request that waits. The audit trail is linear.
 #![cfg(feature = "esdb")]
 
 use std::sync::Arc;
@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout::AuditTrail;
 use esdb_rollout::cli::list::{self, ListArgs};
 use esdb_rollout::cli::status::{self, StatusArgs, StatusOutput};
 use esdb_rollout::cli::{Output, capture_output};
@@ -83,6 +84,15 @@ async fn reads(rig: &Rig) -> [usize; 2] {
     [of_status, counted.0.load(Ordering::Relaxed)]
 }
 
+/// The numbers of rows and of reads of the whole audit trail.
+async fn audit_trail(rig: &Rig) -> (usize, usize) {
+    let counted = Arc::new(Counted::default());
+    let rig = tapped(rig, counted.clone());
+    let since = jiff::Timestamp::UNIX_EPOCH;
+    let trail = AuditTrail::read(&*rig.log, &*rig.clock, &"prod".into(), since, |_| {}).await.unwrap();
+    (trail.rows.len(), counted.0.load(Ordering::Relaxed))
+}
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_thousand_updates_cost_at_most_twice_the_reads_of_twenty() {
     capture_output();
@@ -106,4 +116,9 @@ async fn a_thousand_updates_cost_at_most_twice_the_reads_of_twenty() {
     assert_eq!(checkpoint.record.unwrap().waiting, [waiting]);
     let is_bounded = with_twenty.iter().zip(with_a_thousand).all(|(few, many)| many <= 2 * few);
     assert!(is_bounded, "{with_twenty:?} with 20 updates, and {with_a_thousand:?} with 1,000");
+
+    // Each update has a request, an assignment and an end. Its last event is read, and then its only page.
+    let (rows, reads) = audit_trail(&rig).await;
+    assert_eq!(rows, 3 * 1000 + 1);
+    assert!(reads < 2 * 1000 + 100, "{reads}");
 }

@@ -10,7 +10,7 @@ use aws_config::provider_config::ProviderConfig;
 use aws_config::retry::RetryConfig;
 use aws_config::sts::AssumeRoleProvider;
 use aws_config::timeout::TimeoutConfig;
-use aws_config::{ConfigLoader, Region};
+use aws_config::{AppName, ConfigLoader, Region};
 use aws_credential_types::provider::ProvideCredentials;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_sdk_ec2::Client;
@@ -37,6 +37,8 @@ const READ_TRIES: u32 = 3;
 const READ_RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The lifetime of the credentials of `role_arn`. Every role allows it.
 pub(super) const ROLE_SESSION: Duration = Duration::from_secs(3600);
+/// CloudTrail shows it as `app/esdb-rollout` in the user agent.
+const APP_NAME: &str = "esdb-rollout";
 /// The environment variable that overrides the endpoint for EC2 only.
 const ENDPOINT_OF_EC2: &str = "AWS_ENDPOINT_URL_EC2";
 
@@ -78,7 +80,7 @@ impl Ec2Clients {
     /// Fails if the region is missing or invalid, or the CA bundle is unusable. The message includes the remedy.
     pub(super) async fn new(mut config: AwsConfig, source: Source) -> Result<Self, FleetError> {
         let source = with_ca_bundle(&config, source).await?;
-        let shared = load(&config, &source).await;
+        let shared = with_app_name(load(&config, &source).await);
 
         let Some(region) = shared.region() else { return Err(why_no_region(&config).await) };
         // In a profile, indented lines become part of the preceding value. They may have secrets, so none is quoted.
@@ -234,6 +236,14 @@ async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
     }
     let credentials = ProfileCredentials::new(profile, &of_provider, shared.credentials_provider()).await;
     shared.into_builder().credentials_provider(SharedCredentialsProvider::new(credentials)).build()
+}
+
+/// Names this program in the user agent, unless `AWS_SDK_UA_APP_ID` or the profile has set another name.
+fn with_app_name(shared: aws_config::SdkConfig) -> aws_config::SdkConfig {
+    if shared.app_name().is_some() {
+        return shared;
+    }
+    shared.into_builder().app_name(AppName::new(APP_NAME).expect("a valid name")).build()
 }
 
 /// The URL that replaces EC2's regional endpoint, if there is one.

@@ -40,6 +40,7 @@ async fn handle(
 ) -> impl IntoResponse {
     // The signature has `Credential=KEY/DATE/REGION/…`.
     let signature = headers["authorization"].to_str().unwrap();
+    assert!(headers["user-agent"].to_str().unwrap().ends_with(" app/esdb-rollout"), "{headers:?}");
     let scope: Vec<&str> = signature.split("Credential=").nth(1).unwrap().split('/').collect();
     parameters.insert("signed with".into(), scope[0].into());
     parameters.insert("signed for".into(), scope[2].into());

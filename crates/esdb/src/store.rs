@@ -24,8 +24,10 @@ use super::renewable_client::{Generation, RenewableClient};
 use super::seeds::Seeds;
 use super::subscription::Source;
 use super::{diagnosis, subscription, users};
+use esdb_rollout_core::codec::add_origin;
 use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
+use esdb_rollout_core::domain::origin::Origin;
 use esdb_rollout_core::ports::{
     AppendError, Appended, ClusterAdmin, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom,
     StoreProbe, StoredEvent, counts_as_absent,
@@ -65,6 +67,7 @@ const PAGE_TIME: Duration = Duration::from_millis(1000);
 #[derive(Clone)]
 pub struct EventStoreLog {
     calls: Arc<LeaderCalls>,
+    origin: Option<Arc<Origin>>,
 }
 
 impl EventStoreLog {
@@ -85,7 +88,15 @@ impl EventStoreLog {
                 has_users: OnceCell::new(),
                 log_denial: Mutex::default(),
             }),
+            origin: None,
         })
+    }
+
+    /// Records `origin` from now on, with this client's login.
+    #[must_use]
+    pub fn with_origin(self, origin: Origin) -> Self {
+        let login = self.calls.target.credentials.as_ref().map(|credentials| credentials.user.clone());
+        Self { origin: Some(Arc::new(Origin { login, ..origin })), ..self }
     }
 
     /// Reads a user's account. Requires admin credentials. `None` if the event store does not reveal it.
@@ -534,12 +545,19 @@ fn with_diagnosis(mut failure: CallFailure, diagnosis: Option<Shared<Diagnosis>>
 
 #[async_trait]
 impl EventLog for EventStoreLog {
+    fn origin(&self) -> Option<&Origin> {
+        self.origin.as_deref()
+    }
+
     async fn append(
         &self,
         stream: &StreamName,
         expected: Expected,
-        events: Vec<NewEvent>,
+        mut events: Vec<NewEvent>,
     ) -> Result<Appended, AppendError> {
+        if let Some(origin) = &self.origin {
+            add_origin(&mut events, origin);
+        }
         self.calls.append(stream, expected, &events, Instant::now() + CALL_BUDGET).await
     }
 

@@ -4,18 +4,14 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use crate::codec::free_text;
+pub use crate::codec::{CLUSTER_FROZEN, CLUSTER_THAWED};
+use crate::codec::{free_text, read_origin};
 use crate::domain::ids::{ClusterName, Revision};
 use crate::event::window::date;
 use crate::ports::{EventLog, ReadError};
 use crate::streams::freeze_stream;
+use crate::views::attribution::Attribution;
 use crate::views::quoted;
-
-/// The event type of a [`Freeze`].
-pub const CLUSTER_FROZEN: &str = "ClusterFrozen";
-
-/// The event type of a [`Thaw`].
-pub const CLUSTER_THAWED: &str = "ClusterThawed";
 
 /// A change freeze: no further node of the cluster is selected until it ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +22,9 @@ pub struct Freeze {
     /// The user who requested the freeze.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
+    /// What to show instead of `by`, if the event's origin has another user. It is not stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attribution: Option<String>,
     /// The reason that the user gave.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -45,12 +44,12 @@ pub struct Thaw {
 impl Freeze {
     /// Creates a freeze that expires at `until`. As in a command, `by` and `why` are cut after 2,000 characters.
     pub fn until(until: Timestamp, by: Option<String>, why: Option<String>) -> Self {
-        Self { until, by: by.as_deref().map(free_text), why: why.as_deref().map(free_text) }
+        Self { until, by: by.as_deref().map(free_text), attribution: None, why: why.as_deref().map(free_text) }
     }
 
     /// Describes the freeze for operators, with the command that ends it.
     pub fn told(&self, cluster: &ClusterName, now: Timestamp) -> String {
-        let who = self.by.as_deref().unwrap_or("an unknown user");
+        let who = self.attribution.as_deref().or(self.by.as_deref()).unwrap_or("an unknown user");
         let until = date(&self.until.to_zoned(TimeZone::UTC), now);
         let why = self.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         let name = quoted(cluster.as_str());
@@ -86,12 +85,16 @@ pub async fn read_freeze(
         return Ok(None);
     }
 
-    let Freeze { until, by, why } = serde_json::from_value(last.data).unwrap_or_else(|error| {
+    let Freeze { until, by, why, .. } = serde_json::from_value(last.data).unwrap_or_else(|error| {
         let why = format!("cannot decode the last event of {}: {error}", last.stream);
         Freeze::until(Timestamp::MAX, None, Some(why))
     });
     if now >= until {
         return Ok(None);
     }
-    Ok(Some((last.revision, Freeze::until(until, by, why))))
+
+    let mut freeze = Freeze::until(until, by, why);
+    let origin = read_origin(&last.metadata);
+    freeze.attribution = Attribution { by: freeze.by.as_deref(), origin: origin.as_ref() }.if_different();
+    Ok(Some((last.revision, freeze)))
 }

@@ -12,7 +12,7 @@ pub const PAGE: u64 = 500;
 pub struct Entry {
     pub revision: Revision,
     pub update: UpdateId,
-    cluster: Option<ClusterName>,
+    pub cluster: Option<ClusterName>,
 }
 
 impl Entry {

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::codec::REVIEWED;
 use crate::codec::decode_admission;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::event::AdmissionEvent;
@@ -24,9 +25,6 @@ use crate::lifecycle::state::End;
 use crate::ports::{Clock, EventLog, Position, ReadError, StoredEvent};
 use crate::reads::{fold_aggregate, read_all, read_recent_admissions};
 use crate::streams::REVIEW_STREAM;
-
-/// The event type of [`FailuresReviewed`].
-pub const REVIEWED: &str = "FailuresReviewed";
 
 /// The number of releases remembered per cluster, which limits how many consecutive failures can be counted.
 const RELEASES_MAX: usize = 32;

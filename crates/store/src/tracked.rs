@@ -17,7 +17,7 @@ use crate::views::progress::Progress;
 use crate::views::update_state::UpdateState;
 
 /// Maximum number of update streams that one caller reads at a time, because the event store has other clients.
-const CONCURRENT_READS: usize = 16;
+pub const CONCURRENT_READS: usize = 16;
 
 /// Why an update could not be read.
 #[derive(Debug, thiserror::Error)]

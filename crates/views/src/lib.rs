@@ -35,12 +35,12 @@ pub use self::advice::notices::{booking, canary, notice, update_notices};
 pub use self::advice::{failure, final_alerts, final_incident, steps, trouble};
 pub use self::observed::{absence, members};
 pub use self::recorded::{
-    current_node, drift, old_streams, operator_actions, task_failure, unfinished, update_state, why,
+    current_node, drift, old_streams, operator_actions, origins, task_failure, unfinished, update_state, why,
 };
 pub use self::render::status::frame;
 pub use self::render::{article, inventory, plan, timeline};
 pub use self::summary::{node_condition, progress, worker_gaps};
-pub use self::text::{columns, gate, operation, plain, quoted, screen, short_seconds};
+pub use self::text::{attribution, columns, gate, operation, plain, quoted, screen, short_seconds};
 
 pub mod status {
     pub use crate::advice::cluster::Status;

@@ -7,9 +7,11 @@ use uuid::Uuid;
 
 use crate::advice::trouble::{LiveObservations, UpdateStatus};
 use crate::domain::ids::*;
+use crate::domain::origin::Origin;
 use crate::domain::time::Moment;
 use crate::event::*;
 use crate::lifecycle::state::{Body, Recorded};
+use crate::recorded::origins;
 use crate::summary::progress::Progress;
 use crate::update::History;
 
@@ -122,7 +124,11 @@ impl HistoryBuilder {
     pub fn record(&mut self, body: Body) -> &mut Self {
         let revision = Revision(self.history.len() as u64);
         let (id, seen) = (Uuid::from_u128(u128::from(revision.0)), Moment(Duration::from_secs(self.seconds)));
-        self.history.push(Recorded { revision, id, at: self.now(), seen, body, request_extras: Default::default() });
+        let mut recorded = Recorded::new(revision, id, self.now(), seen, body);
+        // The origin of a command confirms its name.
+        let user = origins::of_event(&recorded, &[]).and_then(|attribution| attribution.by.map(str::to_owned));
+        recorded.origin = user.map(|user| Box::new(Origin { user: Some(user), ..Origin::default() }));
+        self.history.push(recorded);
         self
     }
 

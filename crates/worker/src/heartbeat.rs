@@ -247,6 +247,7 @@ impl OwnHeartbeats {
             incarnation: self.worker.writer.incarnation,
             clusters: self.served_clusters.clone(),
             tool_version: env!("CARGO_PKG_VERSION").into(),
+            commit: self.worker.log.origin().and_then(|origin| origin.commit.clone()),
             updates_in_hand: u32::try_from(slot_state.held.len()).ok(),
             handed_over: slot_state.handed_over.clone(),
         };

@@ -95,8 +95,8 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
 }
 
 fn warn_of_shortening(cluster: &ClusterName, previous: &Freeze) {
-    let Freeze { until, by, why, .. } = previous;
-    let by = by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+    let Freeze { until, by, attribution, why } = previous;
+    let by = attribution.as_ref().or(by.as_ref()).map(|by| format!(" by {by}")).unwrap_or_default();
     let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
     note(&plain(&format!(
         "warning: this shortens the freeze set{by} until {until}{why}; to restore its end time: \

@@ -4,6 +4,7 @@ pub mod access;
 mod lenient;
 mod limits;
 mod members;
+mod origin;
 mod request;
 #[cfg(test)]
 mod schema;
@@ -15,6 +16,7 @@ use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
+use crate::domain::origin::Origin;
 use crate::domain::time::Moment;
 use crate::domain::words::truncate;
 use crate::event::fields::intended_command;
@@ -26,6 +28,8 @@ pub use lenient::read_meant;
 pub use limits::{check_readable, parse_data, parse_metadata};
 pub use members::put_members;
 use members::read_members;
+use origin::put_origin;
+pub use origin::{add_origin, has_origin, read_origin};
 pub use request::ParsedRequest;
 
 /// The UUIDv5 namespace of derived event IDs.
@@ -47,6 +51,9 @@ pub struct WorkerHeartbeat {
     /// The clusters in the worker's configuration.
     pub clusters: Vec<ClusterName>,
     pub tool_version: String,
+    /// The commit from which the worker was built, if it is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commit: Option<String>,
     /// The number of updates whose lease the worker holds. Older workers omit it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub updates_in_hand: Option<u32>,
@@ -234,11 +241,12 @@ pub fn encode_command_after(
 
 /// Encodes the command that cancels update `old` in favour of `new`. It is a command instead of a fact, because another
 /// worker may hold the old update's lease. Its ID depends only on the two updates, so it is stored only once, even if
-/// several workers send it repeatedly.
+/// several workers send it repeatedly. `origin` is that of the new update's request.
 pub fn encode_supersession(
     old: UpdateId,
     new: UpdateId,
     command: CancelRequested,
+    origin: Option<&Origin>,
     cause: Option<Uuid>,
     writer: &Writer,
     at: jiff::Timestamp,
@@ -251,6 +259,9 @@ pub fn encode_supersession(
         // The `incarnation` key would mark the event as a worker's fact, but this event is a command.
         map.remove("incarnation");
     }
+    if let Some(origin) = origin {
+        put_origin(&mut metadata, origin);
+    }
     encode_command(&command, id, metadata)
 }
 
@@ -258,6 +269,7 @@ pub fn encode_supersession(
 /// cannot be decoded.
 pub fn decode(stored: &StoredEvent, seen: Moment) -> Recorded {
     let mut recorded = Recorded::new(stored.revision, stored.id, written_at(stored), seen, body(stored));
+    recorded.origin = read_origin(&stored.metadata).map(Box::new);
     if recorded.request().is_some()
         && let Ok(parsed) = ParsedRequest::read(stored.data.clone())
     {
@@ -422,6 +434,12 @@ pub fn encode_record<T: Serialize>(
 pub const HEARTBEAT: &str = "WorkerHeartbeat";
 /// The event type of [`CheckpointMoved`].
 pub const CHECKPOINT: &str = "CheckpointMoved";
+/// The event type of a change freeze.
+pub const CLUSTER_FROZEN: &str = "ClusterFrozen";
+/// The event type of the early end of a change freeze.
+pub const CLUSTER_THAWED: &str = "ClusterThawed";
+/// The event type of an operator's review of failed updates.
+pub const REVIEWED: &str = "FailuresReviewed";
 
 /// The state of a cluster's admission stream, which records the active update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

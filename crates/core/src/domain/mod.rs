@@ -22,6 +22,7 @@ pub mod inspection;
 pub mod instance;
 pub mod license;
 pub mod membership;
+pub mod origin;
 pub mod owner;
 pub mod quorum;
 pub mod reason;

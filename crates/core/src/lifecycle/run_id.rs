@@ -36,8 +36,15 @@ mod tests {
         let run = |at: &str| {
             let (revision, id, seen) = (Revision(4), Uuid::nil(), Moment::default());
             let body = Body::Newer { type_name: String::new() };
-            let recorded =
-                Recorded { revision, id, at: at.parse().unwrap(), seen, body, request_extras: Default::default() };
+            let recorded = Recorded {
+                revision,
+                id,
+                at: at.parse().unwrap(),
+                seen,
+                body,
+                origin: None,
+                request_extras: Default::default(),
+            };
             run_id(UpdateId(Uuid::nil()), &NodeUpdate::new(&member, "t".into(), false, Role::Follower, &recorded))
         };
         assert_eq!(run("2026-01-10T22:00:00.123456789Z"), run("2026-01-10T22:00:00.123Z"));

@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use crate::domain::cluster::View;
 use crate::domain::ids::{Address, Revision, StreamName};
+use crate::domain::origin::Origin;
 
 /// A position in the global log (`$all`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -173,6 +174,11 @@ pub struct StoreProbe {
 /// The event store. Calls go to its leader unless stated otherwise, and return within about 5 s.
 #[async_trait]
 pub trait EventLog: Send + Sync {
+    /// The origin that [`Self::append`] adds to the events that record one.
+    fn origin(&self) -> Option<&Origin> {
+        None
+    }
+
     /// Appends `events` atomically if the stream is at `expected`. Retries idempotently until the timeout.
     async fn append(
         &self,

@@ -22,6 +22,7 @@ use crate::domain::inspection::Inspection;
 use crate::domain::instance::{Instance, TypeInfo};
 use crate::domain::license::License;
 use crate::domain::membership::Gossip;
+use crate::domain::origin::Origin;
 use crate::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use crate::domain::usage::Usage;
 
@@ -149,6 +150,7 @@ type Ec2<T> = Result<T, FleetError>;
 
 wrapper! {
     LogWrapper for EventLog;
+    fn origin() -> Option<&Origin>;
     cached fn has_users() -> bool;
     async fn append(s: &StreamName, expected: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError>
         = Append(&s.0);

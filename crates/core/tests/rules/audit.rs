@@ -178,6 +178,7 @@ fn recorded(revision: u64, seen: Moment, event: Event) -> Recorded {
         at: jiff::Timestamp::UNIX_EPOCH,
         seen,
         body: Body::Event(Box::new(event)),
+        origin: None,
         request_extras: Default::default(),
     }
 }

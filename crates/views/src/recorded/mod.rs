@@ -9,6 +9,7 @@ pub mod drift;
 pub(crate) mod leader;
 pub mod old_streams;
 pub mod operator_actions;
+pub mod origins;
 pub(crate) mod other_type;
 pub(crate) mod outage;
 pub(crate) mod park;

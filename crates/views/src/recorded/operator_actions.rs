@@ -8,6 +8,8 @@ use crate::event::{Event, Gate};
 use crate::foreground::BY_APPLY;
 use crate::lifecycle::state::{Body, Recorded};
 use crate::recorded::events;
+use crate::recorded::origins::is_refused;
+use crate::text::attribution::Attribution;
 
 /// The number of actions in a status.
 const SHOWN: usize = 5;
@@ -18,6 +20,9 @@ pub struct OperatorAction {
     pub at: Timestamp,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
+    /// What to show instead of `by`, unless the event's origin confirms that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attribution: Option<String>,
     /// What that person did, such as `paused the update`.
     pub action: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -79,8 +84,7 @@ impl OperatorAction {
             _ => return None,
         };
 
-        let refused = events(history)
-            .any(|(_, event)| matches!(event, Event::CommandRefused(e) if e.command.revision == recorded.revision));
+        let refused = is_refused(recorded.revision, history);
         let skips_a_safeguard = match &**event {
             Event::RetryRequested(_) | Event::CheckWaived(_) => !refused,
             Event::ApprovalGranted(e) => !refused && is_data_unknown_gate(e.answers, history),
@@ -90,6 +94,7 @@ impl OperatorAction {
         Some(Self {
             at: recorded.at,
             by: by.clone(),
+            attribution: Attribution { by: by.as_deref(), origin: recorded.origin.as_deref() }.if_unconfirmed(),
             action,
             why: why.clone(),
             refused,

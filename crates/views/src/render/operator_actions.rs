@@ -13,7 +13,7 @@ impl OperatorAction {
     /// A sentence such as `ada cancelled the update 2m ago: wrong type`.
     pub(crate) fn line(&self, now: Timestamp) -> Text {
         let why = self.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-        Text::quoted(self.by.as_deref().unwrap_or("an unknown user"))
+        Text::quoted(self.attribution.as_deref().or(self.by.as_deref()).unwrap_or("an unknown user"))
             .then(format!(" {} {}", self.outcome(), ago(self.at, now)))
             .then(Text::quoted(&why))
     }

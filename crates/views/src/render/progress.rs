@@ -77,7 +77,7 @@ impl fmt::Display for LiveWaiver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let of = self.node.as_ref().map(|n| format!(" on {n}")).unwrap_or_default();
         let until = self.until.map(|at| format!(" until {at}")).unwrap_or_default();
-        let by = self.by.as_deref().unwrap_or("an unknown user");
+        let by = self.attribution.as_deref().or(self.by.as_deref()).unwrap_or("an unknown user");
         let why = self.why.as_deref().unwrap_or("no reason given");
         write!(f, "{}{of} by {by}{until}: {why}", self.check)
     }

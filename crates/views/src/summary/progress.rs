@@ -16,6 +16,7 @@ use crate::observed::heard::LiveObservations;
 use crate::recorded::current_node::under_way;
 use crate::recorded::drift::Drift;
 use crate::recorded::old_streams::{estimate_by_text, lacks_added_fields};
+use crate::recorded::origins::{self, Takeover};
 use crate::recorded::other_type::OtherType;
 use crate::recorded::park::ongoing_park;
 pub use crate::recorded::rollback::Rollback;
@@ -28,6 +29,7 @@ use crate::recorded::{events, members, reclaimed, spans};
 use crate::summary::node_condition;
 use crate::summary::node_progress::node;
 use crate::summary::time_left::seconds_left;
+use crate::text::attribution::Attribution;
 use crate::text::operation::possibly_changed;
 use crate::text::seconds_between;
 use crate::text::server_versions::ServerVersions;
@@ -44,6 +46,9 @@ pub struct LiveWaiver {
     pub node: Option<NodeName>,
     /// The operator who waived the check.
     pub by: Option<String>,
+    /// What to show instead of `by`, unless the event's origin confirms that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attribution: Option<String>,
     /// The operator's reason.
     pub why: Option<String>,
     /// When the waiver expires.
@@ -51,7 +56,7 @@ pub struct LiveWaiver {
 }
 
 /// The waivers in effect at `now`: those that the plan used or, before planning, all that were submitted.
-fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
+fn waivers(state: &State, history: &History, now: jiff::Timestamp) -> Vec<LiveWaiver> {
     if state.end.is_some() {
         return Vec::new();
     }
@@ -65,6 +70,7 @@ fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
                 check: check.code.clone(),
                 node: check.node.clone(),
                 by: check.waived_by.clone(),
+                attribution: origins::of_waived_check(check, history.recorded()).and_then(Attribution::if_unconfirmed),
                 why: check.why.clone(),
                 until: check.until,
             })
@@ -76,6 +82,11 @@ fn waivers(state: &State, now: jiff::Timestamp) -> Vec<LiveWaiver> {
                 check: waiver.check.clone(),
                 node: waiver.node.clone(),
                 by: waiver.by.clone(),
+                attribution: Attribution {
+                    by: waiver.by.as_deref(),
+                    origin: origins::at(waiver.revision, history.recorded()),
+                }
+                .if_unconfirmed(),
                 why: waiver.why.clone(),
                 until: waiver.until,
             })
@@ -104,6 +115,9 @@ pub struct Progress {
     pub target_instance_type: Option<InstanceType>,
     /// The requester.
     pub by: Option<String>,
+    /// What to show instead of `by`, unless the event's origin confirms that name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attribution: Option<String>,
     /// The requester's reason.
     pub why: Option<String>,
     /// When the update was requested.
@@ -137,6 +151,9 @@ pub struct Progress {
     /// The lease holder.
     // Terraform's `resize.sh` expects this key after `cancelling` and `waiting`, also in users' older copies.
     pub worker: Option<WorkerName>,
+    /// Who has last taken the update over from another process.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub takeover: Option<Takeover>,
     /// The failure code.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
@@ -246,17 +263,19 @@ impl Progress {
             strategy: request.map(|r| r.spec.operation.strategy_name()),
             target_instance_type: request.and_then(|r| r.target_instance_type.clone()),
             by: request.and_then(|r| r.by.clone()),
+            attribution: origins::of_request(history.recorded()).and_then(Attribution::if_unconfirmed),
             why: request.and_then(|r| r.why.clone()),
             requested_at: state.requested_at,
             seconds: elapsed_seconds(state, now),
             worker: state.holder.as_ref().map(|h| h.worker.clone()),
+            takeover: Takeover::latest(history.recorded()),
             worker_silent_seconds: None,
             paused: state.paused.is_some(),
             cancelling: state.cancelled.is_some() && state.end.is_none(),
             current: state.current.as_ref().map(|h| h.node.clone()),
             elections: state.elections,
             not_running: absence::not_running(&absence::of_update(state, history, &LiveObservations::default(), now)),
-            waivers: waivers(state, now),
+            waivers: waivers(state, history, now),
             waiting,
             code: failure.map(|(code, _)| code.clone()),
             remedy: failure.map(|(code, remedy)| failure_remedy(code, remedy, state, history)),
@@ -308,6 +327,11 @@ impl Progress {
             if lacks_added_fields(history) { estimate_by_text(state) } else { history.update().seconds_per_node() };
         self.state = UpdateState::of(state, self.waiting.as_ref(), self.rollback.is_some());
         self.seconds_left = seconds_left(self, state, history, estimate, now);
+    }
+
+    /// The requester, as a status shows them.
+    pub fn requester(&self) -> Option<&str> {
+        self.attribution.as_deref().or(self.by.as_deref())
     }
 
     pub(crate) fn is_unfinished(&self) -> bool {

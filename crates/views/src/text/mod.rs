@@ -1,6 +1,7 @@
 //! The vocabulary: screens and tables, codes, commands, and the wording that every other layer shares.
 
 mod ansi;
+pub mod attribution;
 pub(crate) mod codes;
 pub(crate) mod commands;
 pub mod gate;

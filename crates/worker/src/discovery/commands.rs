@@ -18,7 +18,7 @@ use super::store_failure::{GracePeriod, StoreFailure};
 use super::{ADMISSION_POLL_INTERVAL, bookings, single_update};
 use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::access::not_listed;
-use crate::codec::{encode_admission, encode_facts, encode_supersession};
+use crate::codec::{encode_admission, encode_facts, encode_supersession, read_origin};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::reason::Code;
 use crate::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
@@ -460,7 +460,11 @@ async fn admit(
             let command =
                 CancelRequested { superseded_by: Some(update), by: request.by.clone(), why: request.why.clone() };
             let cause = state.last.map(|(_, id)| id);
-            let event = encode_supersession(superseded, update, command, cause, &worker.writer, worker.clock.wall())?;
+            let stored_request = worker.log.read(&update.stream(), Revision(0), 1).await?;
+            let requester = stored_request.first().and_then(|stored| read_origin(&stored.metadata));
+            let now = worker.clock.wall();
+            let event =
+                encode_supersession(superseded, update, command, requester.as_ref(), cause, &worker.writer, now)?;
             worker.log.append(&superseded.stream(), Expected::after(last), vec![event]).await?;
         }
         AdmissionDecision::Wait(_) => return Ok(Admission::InProgress(CommandProgress::Waits)),

@@ -6,15 +6,19 @@ use super::machine::{Reported, load_credentials};
 use super::subject::Subject;
 use super::write_access;
 use crate::app::first_write::{candidates, cluster_of, to_store};
+use crate::app::origin::version;
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::output::print::note;
 use crate::cli::queries::permissions::{Access, WRONG_CREDENTIALS, access, set_a_login};
 use crate::cli::wire;
 use crate::cli::wire::Adapters;
+use crate::codec::free_text;
 use crate::config::Config;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::checkpoint::is_initialised;
+use crate::store::heartbeats::standing_workers;
+use crate::views::plain;
 
 /// The check whose note precedes the first event.
 pub(super) const FIRST_WRITE: &str = "first write";
@@ -82,6 +86,7 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
         findings.fail("initialisation", "the event store is not initialised", "esdb-rollout init");
     }
 
+    list_workers(&log, clock, findings).await;
     for cluster in config.clusters.keys() {
         let notices = queued_requests(&log, clock, cluster, None, note).await;
         for notice in notices.into_iter().filter(|notice| notice.severity != crate::views::notice::Severity::Info) {
@@ -93,6 +98,22 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
         }
     }
     Ok(())
+}
+
+/// Lists the standing workers with their versions and commits.
+async fn list_workers(log: &EventStoreLog, clock: &dyn Clock, findings: &mut Findings) {
+    const CHECK: &str = "worker";
+    let workers = match standing_workers(log, clock.wall()).await {
+        Ok(workers) => workers,
+        Err(error) => return findings.warn(CHECK, error, "correct that, and run `doctor` again"),
+    };
+
+    for worker in workers {
+        let heartbeat = &worker.heartbeat;
+        let verb = if worker.is_live() { "runs" } else { "is not sending heartbeats, and last ran" };
+        let version = free_text(&version(&heartbeat.tool_version, heartbeat.commit.as_deref()));
+        findings.note(CHECK, plain(&format!("{} {verb} esdb-rollout {version}", heartbeat.worker)));
+    }
 }
 
 /// Notes an event store that is one of several clusters, as it is after two files from `setup` have been merged.

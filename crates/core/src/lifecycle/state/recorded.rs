@@ -3,6 +3,7 @@
 use uuid::Uuid;
 
 use crate::domain::ids::{Address, Revision};
+use crate::domain::origin::Origin;
 use crate::domain::time::Moment;
 use crate::event::fields::UnusedField;
 use crate::event::{Event, UpdateRequested};
@@ -17,6 +18,8 @@ pub struct Recorded {
     /// When this process first saw the event, on the monotonic clock. For decisions.
     pub seen: Moment,
     pub body: Body,
+    /// Who wrote the event, if that was recorded. For display only: no fold reads it.
+    pub origin: Option<Box<Origin>>,
     /// Empty unless this is the request.
     pub request_extras: RequestExtras,
 }
@@ -41,7 +44,7 @@ pub struct StoredOrder {
 
 impl Recorded {
     pub fn new(revision: Revision, id: Uuid, at: jiff::Timestamp, seen: Moment, body: impl Into<Body>) -> Self {
-        Self { revision, id, at, seen, body: body.into(), request_extras: RequestExtras::default() }
+        Self { revision, id, at, seen, body: body.into(), origin: None, request_extras: RequestExtras::default() }
     }
 
     /// The event, if it could be parsed.

@@ -30,8 +30,8 @@ impl UpdateContext<'_> {
             let found = format!("{}; the update is on hold, and {}", failure.code, self.describe_down_nodes());
             return self.parked(Code::HELD_AFTER_FAILURE, found, &self.hold_remedy(&failure.code));
         }
-        if let Some(paused) = &state.paused {
-            return self.await_resumption(paused.by.as_deref());
+        if state.paused.is_some() {
+            return self.await_resumption();
         }
 
         if let Some(changed) = self.changed_between_nodes() {
@@ -60,15 +60,14 @@ impl UpdateContext<'_> {
         self.select()
     }
 
-    fn await_resumption(&self, paused_by: Option<&str>) -> Proposal {
+    fn await_resumption(&self) -> Proposal {
         // Even while paused, record that a node was stopped externally, and that it is running again.
         if let Some(stopped) = self.externally_stopped_voter(None) {
             return self.delayed_by_node(&stopped.member.node, Code::OTHER_INSTANCE_OFF, stopped.found, vec![]);
         }
         let was_stopped = is_delayed_for(self.state, reason::OTHER_INSTANCE_OFF);
 
-        let by = paused_by.map(|operator| format!(" by {operator}")).unwrap_or_default();
-        let detail = format!("paused{by}; to continue: `esdb-rollout resume {}`", self.observed.update);
+        let detail = format!("paused; to continue: `esdb-rollout resume {}`", self.observed.update);
         Proposal::Halted(Halt::Resume, self.waiting(Code::PAUSED, detail, vec![], was_stopped))
     }
 

@@ -237,7 +237,7 @@ fn reservations(update: &Update) -> Option<Notice> {
 
 /// The notice for another request, which will run whenever a worker picks it up.
 pub fn queued(overview: &Progress, history: &History, now: Timestamp) -> Notice {
-    let by = overview.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+    let by = overview.requester().map(|by| format!(" by {by}")).unwrap_or_default();
     let age = short_seconds(history.state().requested_at.map_or(0.0, |at| seconds_between(at, now)));
     let message = format!("{}, requested{by} {age} ago, runs when a worker picks it up", overview.what());
 

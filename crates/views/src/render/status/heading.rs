@@ -15,6 +15,7 @@ impl UpdateStatus {
         let progress = &self.progress;
         let mut screen = Screen::of_lines([self.headline()]);
         screen.push_all(self.requested_by());
+        screen.push_all(self.taken_over_by());
         if form == Form::Short {
             return screen;
         }
@@ -56,10 +57,16 @@ impl UpdateStatus {
             .then(")")
     }
 
+    fn taken_over_by(&self) -> Option<Text> {
+        let takeover = self.progress.takeover.as_ref()?;
+        let when = ago(takeover.at, self.status.at);
+        Some(Text::from(format!("Taken over {when} by ")).then(Text::quoted(&takeover.attribution)))
+    }
+
     fn requested_by(&self) -> Option<Text> {
         let progress = &self.progress;
         let when = ago(progress.requested_at?, self.status.at);
-        let by = progress.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+        let by = progress.requester().map(|by| format!(" by {by}")).unwrap_or_default();
         let why = progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         let start = self.short.not_before.filter(|start| *start > self.status.at);
         let start = start.map(|start| format!(", for {}", date(&start.to_zoned(TimeZone::UTC), self.status.at)));

@@ -11,7 +11,9 @@ use crate::domain::words::count;
 use crate::event::*;
 use crate::lifecycle::state::{Body, Recorded};
 use crate::recorded::old_streams::ec2_message_by_text;
+use crate::recorded::origins;
 use crate::recorded::why::Why;
+use crate::text::attribution::Attribution;
 use crate::text::gate::gate_name;
 use crate::text::operation::{change_noun, options, preposition};
 use crate::text::screen::{Form, Screen, Text};
@@ -34,14 +36,42 @@ pub struct Line {
 }
 
 impl Line {
-    /// The row for an event of `history`.
+    /// The row for an event of `history`, in a log. It has an origin only where that does not confirm a name.
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
+        let who = origins::of_event(recorded, history.recorded()).and_then(Attribution::if_different);
+        Self::naming(who, recorded, history)
+    }
+
+    /// The row for an event of `history`, with the whole origin if the event should have one.
+    pub fn with_origin(recorded: &Recorded, history: &History) -> Self {
+        let attribution = origins::of_event(recorded, history.recorded());
+        let is_command = recorded.event().is_some_and(|event| event.kind() == Kind::Command);
+        if is_command {
+            return Self::naming(attribution.map(Attribution::full), recorded, history);
+        }
+
+        let mut line = Self::naming(attribution.and_then(Attribution::if_unconfirmed), recorded, history);
+        let writer = Attribution { by: None, origin: recorded.origin.as_deref() };
+        match &recorded.body {
+            Body::Event(event) if matches!(**event, Event::WorkerAssigned(_)) => {
+                line.essence += &format!(", run by {}", writer.full());
+            }
+            Body::Unreadable { .. } | Body::Newer { .. } if writer.origin.is_some() => {
+                line.essence += &format!("; by {}", writer.full());
+            }
+            _ => {}
+        }
+        line
+    }
+
+    /// The row, with `who` instead of the event's `by`.
+    fn naming(who: Option<String>, recorded: &Recorded, history: &History) -> Self {
         let (type_name, node, essence) = match &recorded.body {
-            Body::Event(event) => (
-                event.type_name().to_owned(),
-                event.node().cloned(),
-                essence_in_history(recorded.revision, event, history),
-            ),
+            Body::Event(event) => {
+                let renamed = who.map(|who| with_by(event, who));
+                let essence = essence_in_history(recorded.revision, renamed.as_ref().unwrap_or(event), history);
+                (event.type_name().to_owned(), event.node().cloned(), essence)
+            }
             Body::Unreadable { type_name, problem } => (type_name.clone(), None, format!("unreadable: {problem}")),
             Body::Newer { type_name } => {
                 (type_name.clone(), None, "written by a newer version of esdb-rollout".to_owned())
@@ -74,9 +104,28 @@ impl Line {
     }
 }
 
+fn with_by(event: &Event, who: String) -> Event {
+    let mut event = event.clone();
+    if let Event::UpdateRequested(UpdateRequested { by, .. })
+    | Event::PauseRequested(PauseRequested { by, .. })
+    | Event::ResumeRequested(ResumeRequested { by, .. })
+    | Event::CancelRequested(CancelRequested { by, .. })
+    | Event::RollbackRequested(RollbackRequested { by, .. })
+    | Event::RetryRequested(RetryRequested { by, .. })
+    | Event::ApprovalGranted(ApprovalGranted { by, .. })
+    | Event::CheckWaived(CheckWaived { by, .. })
+    | Event::UpdatePaused(UpdatePaused { by, .. })
+    | Event::UpdateResumed(UpdateResumed { by, .. })
+    | Event::UpdateCancelled(UpdateCancelled { by, .. }) = &mut event
+    {
+        *by = Some(who);
+    }
+    event
+}
+
 const TITLES: [&str; 5] = ["TIME", "REVISION", "TYPE", "NODE", "DETAILS"];
 
-/// An event's details, which are a user's words if the event is a command or repeats one.
+/// An event's details, which are a user's words if the event is a command, repeats one, or has an origin.
 fn details(line: &Line, recorded: &Recorded) -> Text {
     let is_quoted = match &recorded.body {
         Body::Event(event) => match &**event {
@@ -95,7 +144,7 @@ fn details(line: &Line, recorded: &Recorded) -> Text {
         },
         Body::Unreadable { .. } | Body::Newer { .. } => false,
     };
-    if is_quoted { Text::quoted(&line.essence) } else { line.essence.as_str().into() }
+    if is_quoted || recorded.origin.is_some() { Text::quoted(&line.essence) } else { line.essence.as_str().into() }
 }
 
 /// An event as a line of a log, like the `Display` of its [`Line`].
@@ -127,7 +176,7 @@ pub fn screen(history: &History, form: Form) -> Screen {
 }
 
 fn full_row(recorded: &Recorded, history: &History) -> Vec<Text> {
-    let line = Line::in_history(recorded, history);
+    let line = Line::with_origin(recorded, history);
     let mut cells = Vec::from_iter(line.cells().into_iter().map(Text::from));
     // The last cell has the same details, but does not mark a user's words.
     cells.pop();
@@ -136,7 +185,7 @@ fn full_row(recorded: &Recorded, history: &History) -> Vec<Text> {
 }
 
 fn short_row(recorded: &Recorded, history: &History) -> Vec<Text> {
-    let mut line = Line::in_history(recorded, history);
+    let mut line = Line::with_origin(recorded, history);
     // A cluster's id lists its members' addresses, and can be wider than a terminal unless it wraps between them.
     if let Body::Event(event) = &recorded.body
         && let Event::UpdateAccepted(accepted) = &**event
