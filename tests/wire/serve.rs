@@ -3,6 +3,7 @@
 //!
 //! Updates run in virtual time. Each test then resumes real time and sends requests over a socket.
 
+mod attention;
 mod deleted_streams;
 mod document;
 mod operations;
@@ -446,8 +447,19 @@ async fn the_api_plans_updates_and_freezes_clusters() {
     assert_eq!(plan["reasons"][0]["code"], "frozen");
     assert_eq!(plan["freeze"]["until"], until);
 
+    // With `seen`, a request may extend a freeze that its caller has not seen, but neither shorten nor end it.
+    let thaw = "/api/clusters/prod/thaw";
+    for (path, body, expected_status) in [
+        (at, json!({ "until": "2039-01-01T00:00:00Z", "seen": [] }), 409),
+        (thaw, json!({ "seen": [1] }), 409),
+        (at, json!({ "until": longer, "seen": [] }), 200),
+        (at, json!({ "until": until, "seen": [3] }), 200),
+    ] {
+        assert_eq!(served.send(Method::POST, path, &body).await.0, expected_status, "{body}");
+    }
+
     // A thaw ends the freeze.
-    assert_eq!(served.send(Method::POST, "/api/clusters/prod/thaw", &json!({})).await.0, 200);
+    assert_eq!(served.send(Method::POST, thaw, &json!({})).await.0, 200);
     served.until("/api/clusters", |clusters| frozen(clusters).is_null()).await;
     let metrics = served.get("/metrics").await.text().await.unwrap();
     assert!(metrics.contains("esdb_rollout_frozen{cluster=\"prod\"} 0\n"), "{metrics}");
@@ -1110,9 +1122,21 @@ async fn a_repeated_rollback_gets_the_response_of_the_first() {
     let (_worker, served) = Served::start(rig.worker(1), Some(TOKENS));
     served.get("/api/updates").await;
 
-    let first = served.steer(rig.update, "rollback", json!({ "why": "slower" })).await;
-    assert_eq!(first.0, 201, "{first:?}");
+    let (status, problem) = served.steer(rig.update, "rollback", json!({ "why": "slower", "ended": false })).await;
+    assert_eq!(status, 409, "{problem}");
+    assert_error_contains(&problem, "has ended meanwhile");
+    let (_, problem) = served.steer(rig.update, "rollback", json!({ "why": "slower", "newUpdate": rig.update })).await;
+    assert_error_contains(&problem, "already exists");
+
+    let undo = UpdateId(Uuid::from_u128(2));
+    let body = json!({ "why": "slower", "ended": true, "newUpdate": undo });
+    let first = served.steer(rig.update, "rollback", body.clone()).await;
+    assert_eq!((first.0, &first.1["update"]), (201, &json!(undo)), "{first:?}");
     assert_eq!(served.steer(rig.update, "rollback", json!({ "why": "still slower" })).await, first);
+
+    // Once that rollback has ended, only its ID keeps the command from starting another.
+    assert_eq!(served.steer(undo, "cancel", json!({ "why": "not now" })).await.0, 202);
+    assert_eq!(served.steer(rig.update, "rollback", body).await, first);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
