@@ -111,14 +111,19 @@ fn readme_commands(address: &str) -> [Vec<&str>; 3] {
 
 fn follow_the_readme(is_secure: bool) {
     let fixture = unconfigured(if is_secure { "--tls" } else { "" });
-    let [ca, ops] = ["tls/sim-ca.pem", "tls/sim-ops.cred"].map(|file| fixture.scratch(file));
-    let answers: &[&str] = if is_secure { &["--ca-file", &ca, "--credentials-file", &ops] } else { &[] };
     let address = fixture.node(1);
-    let [setup, plan, apply] = readme_commands(&address);
+    let [mut setup, plan, apply] = readme_commands(&address);
+    let ops = fixture.scratch("tls/sim-ops.cred");
+    if is_secure {
+        fs::copy(fixture.scratch("tls/sim-ca.pem"), fixture.path("ca.pem")).unwrap();
+        setup.extend(["--credentials-file", &ops]);
+    } else {
+        setup.retain(|word| !["--ca-file", "ca.pem"].contains(word));
+    }
     let events_before = events(&fixture);
     let instances_before = instances(&fixture);
 
-    let (code, output) = fixture.outcome(&[&setup[..], answers].concat());
+    let (code, output) = fixture.outcome(&setup);
     assert_eq!(code, 0, "{output}");
     let (code, output) = fixture.outcome(&plan);
     assert_eq!(code, 0, "{output}");

@@ -2,6 +2,7 @@
 
 mod consent;
 mod doctor;
+mod first_resize;
 mod follow_up_rules;
 mod healthy;
 mod record;
@@ -66,7 +67,10 @@ impl Terminal {
         world.offered_types.push(("r6i.xlarge".into(), "x86_64".into()));
         let fixture = Fixture::with_cluster(world);
         fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE)));
+        Self::in_home_of(fixture)
+    }
 
+    fn in_home_of(fixture: Fixture) -> Self {
         let line = format!("stty cols 80 rows 40; exec env --default-signal PS1='exit $?{READY}' bash --norc -i");
         let script = fixture.program("script", &["-qec", &line, "/dev/null"]).env("TERM", "xterm").env("NO_COLOR", "1");
         let mut terminal = Self { shell: script.stdin(Stdio::piped()).spawn("terminal"), fixture, checked_length: 0 };

@@ -16,7 +16,7 @@ use crate::fixture::{Fixture, REPOSITORY};
 
 const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS";
 const OPEN_SHELL: &str = "esdb-rollout sim --shell";
-const CUT: &str = "…\n";
+pub(super) const CUT: &str = "…\n";
 
 /// The addresses that the page uses.
 const NET: &str = "127.0.10";
@@ -26,15 +26,15 @@ const PORT: u16 = 2113;
 const INDEPENDENT: [&str; 2] = ["Interrupt and continue", "Handle a failure"];
 
 /// A command of the page, and the output that the page shows for it.
-struct Step<'a> {
+pub(super) struct Step<'a> {
     section: &'a str,
-    command: &'a str,
-    sample: &'a str,
+    pub command: &'a str,
+    pub sample: &'a str,
     /// The sample's position in the page.
     offset: usize,
 }
 
-fn steps(page: &str) -> Vec<Step<'_>> {
+pub(super) fn steps(page: &str) -> Vec<Step<'_>> {
     let mut steps = Vec::new();
     for (at, prompt) in page.match_indices("\n$ ") {
         let command_start = at + prompt.len();
@@ -144,7 +144,7 @@ fn run_session(set_up: &[Step<'_>], steps: &[Step<'_>], port: u16, refreshes: bo
 }
 
 /// The words of a screen. Its wrapping depends on the times, and the voters' order on the elections.
-fn words(screen: &str) -> String {
+pub(super) fn words(screen: &str) -> String {
     let words = Vec::from_iter(screen.split_whitespace()).join(" ");
     Regex::new(r"esdb-[123]|^\[1\] \d+$").unwrap().replace_all(&masked(&words), "[any]").into_owned()
 }
