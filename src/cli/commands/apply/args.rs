@@ -31,8 +31,7 @@ fn new_id(text: &str) -> Result<UpdateId, String> {
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
 Shows the plan, asks for confirmation, and runs the update in this process. It needs no standing worker, and it
-initialises the event store itself. If its database user cannot read $all, an admin must first run
-`init --worker-user USER` once.
+initialises the event store itself. If that needs an admin, `doctor` prints the command.
 
 The first write to a cluster has a question of its own, which --yes does not answer: a script needs
 `allow_writes = true` in the cluster's configuration. So has a --not-before that passed over a day ago, which a script
