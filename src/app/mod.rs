@@ -31,6 +31,7 @@ pub(crate) mod sizes;
 pub(crate) mod start;
 pub(crate) mod steer;
 pub(crate) mod supersede;
+pub(crate) mod token_log;
 pub(crate) mod trust;
 pub(crate) mod unfinished;
 pub(crate) mod unknown_cluster;

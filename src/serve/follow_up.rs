@@ -118,7 +118,7 @@ impl NewUpdate {
             return Err(refusals.into());
         }
 
-        let mut submission = prepare(follow_up, &*server.log, &*server.clock).await?;
+        let mut submission = prepare(follow_up, &caller.log(&*server.log), &*server.clock).await?;
         submission.request.plan_digest = self.plan_digest;
         submission.waivers = waivers;
 
@@ -127,7 +127,7 @@ impl NewUpdate {
         if let Some(response) = start::response_if_repeated(server, id, &submission, &events).await? {
             return Ok(response);
         }
-        start::append(server, id, &request.cluster, events).await
+        start::append(server, caller, id, &request.cluster, events).await
     }
 }
 

@@ -64,7 +64,7 @@ pub(super) async fn set_or_lift(
     let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, &example))?;
     let why = Some(body.why.trim().to_owned()).filter(|why| !why.is_empty());
 
-    let log = &*server.log;
+    let log = &caller.log(&*server.log);
     let clock = &*server.clock;
     if !freezes {
         refuse_if_unseen(server, &cluster, body.seen.as_deref(), clock.wall()).await?;

@@ -198,6 +198,7 @@ fn responses() -> Value {
         .with::<why::Why>("Waiting")
         .with::<trouble::Trouble>("Trouble")
         .with::<progress::LiveWaiver>("Waiver")
+        .with::<crate::views::origins::Takeover>("Takeover")
         .with::<Reason>("Reason")
         .with::<view::EventView>("Fact")
         .with::<steer::Written>("Written")

@@ -7,8 +7,10 @@ use serde::Serialize;
 
 use super::problem::ApiProblem;
 use super::steer::SteeringCommand;
+use crate::app::token_log::TokenLog;
 use crate::event::{Gate, Operation, Spec};
 use crate::lifecycle::state::State;
+use crate::ports::EventLog;
 
 /// A permission that a token can grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -75,6 +77,11 @@ fn forbidden(error: String, remedy: String) -> ApiProblem {
 }
 
 impl Caller {
+    /// The event store, with this caller in the origin of each command.
+    pub fn log<'a>(&'a self, log: &'a dyn EventLog) -> TokenLog<'a> {
+        TokenLog { log, owner: &self.name }
+    }
+
     pub fn new(name: &str, permissions: impl IntoIterator<Item = Permission>) -> Self {
         Self { name: name.to_owned(), permissions: permissions.into_iter().chain([Permission::Look]).collect() }
     }

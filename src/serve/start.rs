@@ -155,7 +155,7 @@ pub(super) async fn start(
         return Err(reasons.into());
     }
 
-    append(server, update, cluster, events).await
+    append(server, caller, update, cluster, events).await
 }
 
 /// The response to a request whose `events` are stored already. `None` if the ID is unused.
@@ -185,6 +185,7 @@ pub(super) async fn respond_again(server: &ServerState, update: UpdateId) -> Res
 
 pub(super) async fn append(
     server: &ServerState,
+    caller: &Caller,
     update: UpdateId,
     cluster: &ClusterName,
     mut events: Vec<NewEvent>,
@@ -194,7 +195,7 @@ pub(super) async fn append(
     }
 
     require_protection(&*server.log, cluster, server.config.store_terms(cluster)).await?;
-    match requests::submit(&*server.log, update, cluster, &events).await {
+    match requests::submit(&caller.log(&*server.log), update, cluster, &events).await {
         Ok(()) => respond(server, update, RESPONSE_TIMEOUT).await,
         Err(AppendError::Conflict { .. }) => Err(id_in_use(update)),
         Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => Err(ApiProblem::new(

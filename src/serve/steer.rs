@@ -198,7 +198,7 @@ pub(super) async fn carry_out(
     let new_update = NewUpdate { id: body.new_update, plan_digest: body.plan_digest, waive: body.waive };
     match action {
         SteeringAction::Append(event) => {
-            let revision = append_command(&*server.log, &*server.clock, tracked.update, &event).await?;
+            let revision = append_command(&caller.log(&*server.log), &*server.clock, tracked.update, &event).await?;
             Ok(accepted_response(revision))
         }
         SteeringAction::Resolve(instruction) => resolve(server, caller, &tracked, &instruction, new_update).await,
@@ -216,7 +216,7 @@ async fn resolve(
         return Ok(response);
     }
 
-    let log = &*server.log;
+    let log = &caller.log(&*server.log);
     let clock = &*server.clock;
     let warn = |warning: &str| tracing::warn!("{warning}");
     let resolved = Resolved::of_named(instruction, tracked.clone(), log, clock, warn).await?;

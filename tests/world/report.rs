@@ -216,7 +216,7 @@ fn the_report_lists_every_event() {
         assert_eq!(rows.len(), history.recorded().len(), "{name}");
 
         for (row, line) in
-            rows.iter().zip(history.recorded().iter().map(|recorded| Line::in_history(recorded, &history)))
+            rows.iter().zip(history.recorded().iter().map(|recorded| Line::with_origin(recorded, &history)))
         {
             let at = line.at.strftime("%H:%M:%S");
             let node = line.node.map(|node| node.0).unwrap_or_default();

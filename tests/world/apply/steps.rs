@@ -152,11 +152,11 @@ async fn the_status_has_the_last_five_operator_actions() {
     let rows =
         Vec::from_iter(shown.lines().filter(|line| line.starts_with("user")).map(|line| line.replace(" 60s ago:", "")));
     let expected = [
-        "user2 paused the update (refused) reason 2",
-        "user3 paused the update (refused) reason 3",
-        "user4 paused the update (refused) reason 4",
-        "user5 resumed the update reason 5",
-        "user6 paused the update reason 6",
+        "user2 (no origin recorded) paused the update (refused) reason 2",
+        "user3 (no origin recorded) paused the update (refused) reason 3",
+        "user4 (no origin recorded) paused the update (refused) reason 4",
+        "user5 (no origin recorded) resumed the update reason 5",
+        "user6 (no origin recorded) paused the update reason 6",
     ];
     assert_eq!(rows, expected, "{shown}");
 }

@@ -130,3 +130,56 @@ fn latest_origin(history: &[Recorded], is_wanted: impl Fn(&Event) -> bool) -> Op
 pub(crate) fn at(revision: Revision, history: &[Recorded]) -> Option<&Origin> {
     history.iter().find(|recorded| recorded.revision == revision)?.origin.as_deref()
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::event::PauseRequested;
+    use crate::test_history::HistoryBuilder;
+
+    fn push_as(builder: &mut HistoryBuilder, user: &str, type_name: &str, data: serde_json::Value) {
+        builder.push(serde_json::from_value::<Event>(json!({ "type": type_name, "data": data })).unwrap());
+        builder.history.last_mut().unwrap().origin =
+            Some(Box::new(Origin { user: Some(user.into()), ..Origin::default() }));
+    }
+
+    #[test]
+    fn a_takeover_follows_an_expired_lease_or_another_users_run() {
+        let mut builder = HistoryBuilder::requested();
+        for (user, reason, expected) in [
+            ("ada", "admitted", None),
+            ("ada", "handedOver", None),
+            ("bob", "handedOver", Some("bob")),
+            ("bob", "handedOver", Some("bob")),
+            ("eve", "silent", Some("eve")),
+        ] {
+            push_as(
+                &mut builder,
+                user,
+                "WorkerAssigned",
+                json!({ "worker": "w", "incarnation": Uuid::nil(), "reason": reason }),
+            );
+            let takeover = Takeover::latest(&builder.history).map(|takeover| takeover.attribution);
+            assert_eq!(takeover.as_deref(), expected, "{user}, {reason}");
+        }
+        assert!(builder.shown().contains("\nTaken over just now by eve\n"), "{}", builder.shown());
+    }
+
+    #[test]
+    fn a_refused_command_with_the_same_name_does_not_lend_its_origin() {
+        let mut builder = HistoryBuilder::planned();
+        let paused = UpdatePaused { by: Some("cto".into()), why: None };
+        push_as(&mut builder, "ada", "PauseRequested", json!({ "by": "cto" }));
+        builder.push(PauseRequested { by: Some("cto".into()), why: None });
+        let refused = json!({ "command": { "type": "PauseRequested", "revision": builder.last() }, "reasons": [] });
+        builder.push(paused.clone());
+        push_as(&mut builder, "w", "CommandRefused", refused);
+
+        let history = &builder.history;
+        assert_eq!(of_event(&history[history.len() - 2], history).unwrap().brief(), "cto, as stated by ada");
+        assert_eq!(of_pause(&paused, history).brief(), "cto, as stated by ada");
+    }
+}

@@ -316,7 +316,7 @@ async fn await_effect(
 
         if has_taken_effect(tracked.state(), revision, command) {
             headline::show(&tracked, command, clock);
-            match still_blocked(update, tracked.state(), command) {
+            match still_blocked(&tracked, command) {
                 Some(_) if form() == Form::Short => return Ok(Advice::for_an_operator(&tracked, log, clock).await),
                 Some(blocked) => note(&blocked),
                 None => note(&confirmation(update, tracked.history.update(), command)),
@@ -455,11 +455,11 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
 }
 
 /// Describes the operator action that the update still needs after a command was accepted.
-fn still_blocked(update: UpdateId, state: &State, command: &Event) -> Option<String> {
+fn still_blocked(tracked: &Tracked, command: &Event) -> Option<String> {
     if matches!(command, Event::PauseRequested(_)) {
         return None;
     }
-    held_by_a_person(update, state)
+    held_by_a_person(tracked.update, tracked.state(), tracked.history.recorded())
         .map(|why| format!("accepted, but the update cannot continue yet: {}", plain(&why.line())))
 }
 

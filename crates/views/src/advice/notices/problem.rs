@@ -126,7 +126,7 @@ fn cause(progress: &Progress, situation: Situation<'_>, down: &[&Absence]) -> Op
     if let Some(cause) = store_problem(situation) {
         return Some(cause);
     }
-    update_problem(progress, state).map(Cause::recorded)
+    update_problem(progress, state, situation.history).map(Cause::recorded)
 }
 
 /// Completes the description with the source of an outage, a failed hook, or the present state of an instance that was
@@ -417,11 +417,11 @@ fn not_responding(unresponsive: &[NodeName]) -> String {
 }
 
 /// A problem that is recorded in the update's own history.
-fn update_problem(progress: &Progress, state: &State) -> Option<Why> {
+fn update_problem(progress: &Progress, state: &State, history: &History) -> Option<Why> {
     if state.broken.is_some() || state.parked.is_some() || state.was_parked_for_its_node() {
         return progress.waiting.clone();
     }
-    if state.needs_a_person() { held_by_a_person(progress.update, state) } else { None }
+    if state.needs_a_person() { held_by_a_person(progress.update, state, history.recorded()) } else { None }
 }
 
 fn left_down(progress: &Progress, left: &Absence, situation: Situation<'_>) -> Why {

@@ -36,7 +36,7 @@ impl ShortFacts {
             gates: upcoming_gates(history),
             awaits_a_requested_approval: state.requested_approval().is_some(),
             leaders: RecordedLeaders::of(history),
-            pause: paused.and_then(|paused| held_by_a_person(update, &paused)),
+            pause: paused.and_then(|paused| held_by_a_person(update, &paused, history.recorded())),
             not_before: state.request.as_ref().and_then(|request| request.not_before).filter(|_| state.end.is_none()),
             notes: Vec::new(),
         }

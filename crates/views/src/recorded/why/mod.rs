@@ -291,13 +291,15 @@ mod tests {
         assert_eq!(of(&back).code, "approvalAwaited");
         let mut unverified = fold(&back.history);
         unverified.data_unknown.push((back.last(), "esdb-2".into()));
-        let shown = held_by_a_person(test_history::UPDATE, &unverified).unwrap().line();
+        let shown = held_by_a_person(test_history::UPDATE, &unverified, &[]).unwrap().line();
         assert!(shown.contains("cannot confirm that esdb-2 kept its data; first check"), "{shown}");
     }
 
     #[test]
     fn a_rollback_clears_only_an_earlier_pause() {
-        let held = |builder: &HistoryBuilder| held_by_a_person(test_history::UPDATE, &fold(&builder.history));
+        let held = |builder: &HistoryBuilder| {
+            held_by_a_person(test_history::UPDATE, &fold(&builder.history), &builder.history)
+        };
         let mut builder = HistoryBuilder::planned();
         builder.push(PauseRequested::default()).push(PauseRequested::default()).push(UpdatePaused::default());
         builder.push(RollbackRequested::default());

@@ -5,29 +5,30 @@ use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason::Code;
 use crate::event::Gate;
 use crate::foreground::BY_APPLY;
-use crate::lifecycle::state::State;
+use crate::lifecycle::state::{Recorded, State};
+use crate::recorded::origins;
 use crate::text::commands::{CHECK_THE_DATA, approve_command, resume_command};
 use crate::text::names;
 
 /// The pause that blocks the update or, if it is not paused, the approval that it is waiting for. Returns `None` if
 /// there is neither, or if the update was cancelled or has ended.
-pub fn held_by_a_person(update: UpdateId, state: &State) -> Option<Why> {
+pub fn held_by_a_person(update: UpdateId, state: &State, history: &[Recorded]) -> Option<Why> {
     if state.cancelled.is_some() || state.end.is_some() {
         return None;
     }
-    paused(update, state).or_else(|| awaited(update, state))
+    paused(update, state, history).or_else(|| awaited(update, state))
 }
 
-fn paused(update: UpdateId, state: &State) -> Option<Why> {
+fn paused(update: UpdateId, state: &State, history: &[Recorded]) -> Option<Why> {
     let paused = state.paused.as_ref()?;
     let detail = match (&paused.by, &paused.why) {
         // A pause for an external change has a reason that is already a complete sentence.
         (None, Some(why)) if state.foreign.is_some() => why.clone(),
         // The reason names the signal or the timeout.
         (Some(by), Some(why)) if by == BY_APPLY => format!("paused: {why}"),
-        (by, why) => {
+        (_, why) => {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-            format!("paused by {}{why}", by.as_deref().unwrap_or("an unknown user"))
+            format!("paused by {}{why}", origins::of_pause(paused, history).brief())
         }
     };
     Some(Why::of(Code::PAUSED, detail).remedy(format!("to continue: `{}`", resume_command(update, state))))

@@ -65,7 +65,7 @@ impl Source {
             Self::Park => Some(parked(state.parked.as_ref()?, state, history)),
             Self::EarlierPark => Some(parked(ongoing_park(state, history)?, state, history)),
             Self::Hook => running_hook(state, history, now),
-            Self::Operator => blocking_pause_or_approval(update, state),
+            Self::Operator => blocking_pause_or_approval(update, state, history),
             Self::Task => in_task(state, history, now),
             Self::Delay => delayed(state, now),
             Self::Request => not_started(update, state, now),
@@ -118,7 +118,7 @@ pub fn blocker(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
 }
 
 /// The pause or pending approval that blocks the update, either between nodes or before the current node is stopped.
-fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
+fn blocking_pause_or_approval(update: UpdateId, state: &State, history: &History) -> Option<Why> {
     state.plan.as_ref()?;
 
     if let Some(current) = &state.current {
@@ -130,5 +130,5 @@ fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
         }
     }
 
-    held_by_a_person(update, state)
+    held_by_a_person(update, state, history.recorded())
 }

@@ -105,7 +105,7 @@ impl Control<'_> {
 
     /// What the update waits for, if `resume` cannot change that.
     async fn obstacle(&self, tracked: &Tracked) -> Option<Failure> {
-        if let Some(gate) = held_by_a_person(tracked.update, tracked.state()) {
+        if let Some(gate) = held_by_a_person(tracked.update, tracked.state(), tracked.history.recorded()) {
             let refusal = Failure::usage(format!("nothing was changed: {}", gate.sentence()));
             return Some(refusal.with_remedy(gate.remedy.unwrap_or_default()));
         }
