@@ -349,7 +349,8 @@ fn the_list_and_the_history() {
     let updates = list::screen(&[interrupted(), sold_out(), completed()].map(advising_resume), Form::Short, now);
     insta::assert_snapshot!("list", TERMINAL.screen(&updates));
 
-    let first_node = until(events_in("tests/fixtures/streams/ef7d87f9/resize.jsonl"), "NodeUpdated");
+    let mut first_node = until(events_in("tests/fixtures/streams/ef7d87f9/resize.jsonl"), "NodeUpdated");
+    first_node[1]["metadata"]["origin"] = json!({ "user": "ada" });
     insta::assert_snapshot!("history", TERMINAL.screen(&timeline::screen(&history(&first_node), Form::Short)));
 }
 

@@ -5,6 +5,7 @@ mod acceptance;
 mod access;
 mod applications;
 mod apply;
+mod audit_trail;
 mod aws;
 mod cli_plan;
 mod cli_secure;

@@ -289,6 +289,8 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let fact: Value = serde_json::from_str(data).unwrap();
     assert_eq!(fact["type"], json!("PauseRequested"));
     assert_eq!(fact["data"], json!({ "by": "ada", "why": why }));
+    let stored = second.log.read(&second.update.stream(), last.next(), 1).await.unwrap();
+    assert_eq!(stored[0].metadata["origin"], json!({ "tokenOwner": "ada" }));
 
     // Commands that do not apply are refused and write nothing.
     let refused = [
@@ -315,6 +317,7 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let follow_up = served.json(started["status"].as_str().unwrap()).await;
     assert_eq!(follow_up["targetInstanceType"], "m6i.large");
     assert_eq!(follow_up["by"], "ada");
+    assert_eq!(follow_up["attribution"], Value::Null, "the origin confirms the name");
     assert_eq!(follow_up["why"], "slower");
 
     // A command must be sent as JSON. Of all these commands, only the first pause was written.
@@ -553,6 +556,7 @@ async fn a_repeated_request_starts_one_update() {
 
     let stored = rig.log.read(&rig.update.stream(), esdb_rollout::domain::ids::Revision(0), 1).await.unwrap();
     assert_eq!(stored[0].metadata["clusterMembers"].as_array().map(Vec::len), Some(4), "{stored:?}");
+    assert_eq!(stored[0].metadata["origin"], json!({ "tokenOwner": "ada" }));
 
     // The request was written once, in the name of the token's owner and not of its `by`.
     let history = served.json(&format!("/api/updates/{}/history", rig.update)).await;

@@ -32,7 +32,7 @@ struct Ec2 {
     answer: Answer,
 }
 
-/// Records a call, with the access key and the region of its signature as two extra parameters, and responds to it.
+/// Records a call, and responds to it. Its signature's key and region, and its user agent, become extra parameters.
 async fn handle(
     State(ec2): State<Ec2>,
     headers: HeaderMap,
@@ -40,10 +40,10 @@ async fn handle(
 ) -> impl IntoResponse {
     // The signature has `Credential=KEY/DATE/REGION/…`.
     let signature = headers["authorization"].to_str().unwrap();
-    assert!(headers["user-agent"].to_str().unwrap().ends_with(" app/esdb-rollout"), "{headers:?}");
     let scope: Vec<&str> = signature.split("Credential=").nth(1).unwrap().split('/').collect();
     parameters.insert("signed with".into(), scope[0].into());
     parameters.insert("signed for".into(), scope[2].into());
+    parameters.insert("user agent".into(), headers["user-agent"].to_str().unwrap().into());
 
     let number = {
         let mut calls = ec2.calls.lock().unwrap();
@@ -775,7 +775,7 @@ async fn configured_profile_overrides_the_environment() {
     })
     .await;
 
-    let settings = "[profile prod]\nregion = eu-west-3\n[profile place]\nregion = eu-north-1\n\
+    let settings = "[profile prod]\nregion = eu-west-3\n[profile place]\nregion = eu-north-1\nsdk_ua_app_id = own\n\
                 [profile chained]\nrole_arn = arn:aws:iam::2:role/x\nsource_profile = prod\n";
     let variables = [("AWS_ACCESS_KEY_ID", "AKIDENV"), ("AWS_SECRET_ACCESS_KEY", "s"), ("AWS_REGION", "us-east-1")];
     run_in_child("configured_profile_overrides_the_environment", &endpoint, settings, &variables).await;
@@ -799,6 +799,10 @@ async fn configured_profile_overrides_the_environment() {
             [describe, "AKIDROLEOFAKIDPROD", "eu-west-3"],
         ]
     );
+
+    let described = calls.iter().filter(|call| call["Action"] == describe);
+    let applications = Vec::from_iter(described.filter_map(|call| call["user agent"].rsplit(' ').next()));
+    assert_eq!(applications, ["app/esdb-rollout", "app/esdb-rollout", "app/own", "app/esdb-rollout"]);
 }
 
 /// Serves a minimal IMDSv2: a token, and the instance id for requests with that token.

@@ -15,6 +15,7 @@ probe, canary, onlyFrom, startWithinSeconds, rollbackOf, taskFailure {node, mess
 warnings[] {code, node, message}, notUndone, doneBy,
 unmeasuredSeconds, drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}},
 serverVersions (by node), workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
+attribution (what to show instead of a `by` that its origin does not confirm), takeover {at, attribution},
 waivers[] {check, node, by, why, until}, code, remedy, reasons and, after the end or on hold,
 failure {code, cause or remedy, ec2Message, details, output, steps}. Each entry of nodes has name, roleAtSelection,
 plannedRole, fromType, toType, type, instance, address, phase, result (pending, skipped, updated, rolledBack, failed),

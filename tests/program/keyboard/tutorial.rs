@@ -143,10 +143,11 @@ fn run_session(set_up: &[Step<'_>], steps: &[Step<'_>], port: u16, refreshes: bo
     samples.split_off(set_up.len())
 }
 
-/// The words of a screen. Its wrapping depends on the times, and the voters' order on the elections.
+/// The words of a screen. Its wrapping depends on the times, the voters' order on the elections, and an origin on the
+/// machine and the build.
 pub(super) fn words(screen: &str) -> String {
     let words = Vec::from_iter(screen.split_whitespace()).join(" ");
-    Regex::new(r"esdb-[123]|^\[1\] \d+$").unwrap().replace_all(&masked(&words), "[any]").into_owned()
+    Regex::new(r"\(uid [^)]*\)|esdb-[123]|^\[1\] \d+$").unwrap().replace_all(&masked(&words), "[any]").into_owned()
 }
 
 #[test]

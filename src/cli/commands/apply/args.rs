@@ -13,7 +13,9 @@ use crate::cli::args::update::TypedId;
 use crate::cli::args::worker::instance_id;
 use crate::cli::output::format::Output;
 use crate::domain::ids::{InstanceId, UpdateId};
+use crate::domain::origin::Origin;
 use crate::exit;
+use crate::views::attribution::Attribution;
 
 /// The options that describe a new request, which `--update` and `--recover` would ignore. They do use the cluster, the
 /// requester and the reason.
@@ -125,8 +127,9 @@ impl ApplyArgs {
     }
 
     /// Who runs this command, for its pauses and resumptions. It includes `--why`, unless a request records that.
-    pub(super) fn reason(&self) -> Option<String> {
+    pub(super) fn reason(&self, origin: Option<&Origin>) -> Option<String> {
         let ByAndWhy { by, why } = &self.request.asked;
+        let by = by.as_deref().map(|by| Attribution { by: Some(by), origin }.if_different().unwrap_or(by.to_owned()));
         let makes_no_request = self.update.is_some() || self.recover;
         match (by, why) {
             (Some(by), Some(why)) if makes_no_request => Some(format!("{by}: {why}")),

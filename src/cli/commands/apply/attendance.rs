@@ -47,7 +47,7 @@ impl<'a> Attendance<'a> {
             cluster: cluster.clone(),
             handle,
             new_worker: Box::new(|| (foreground.new_worker(cluster), foreground.commands.clone())),
-            why: apply.args.reason(),
+            why: apply.args.reason(foreground.log().origin()),
         };
         let ports = (foreground.log(), foreground.clock());
         let mut session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));

@@ -260,7 +260,7 @@ mod tests {
             format!("to approve: `esdb-rollout approve {} --answers {at}`", test_history::UPDATE)
         );
         builder
-            .push(PauseRequested::default())
+            .push(PauseRequested { by: Some("ada".into()), why: Some("lunch".into()) })
             .push(UpdatePaused { by: Some("ada".into()), why: Some("lunch".into()) });
         assert_eq!(of(&builder).detail, "paused by ada: lunch");
         builder.push(CancelRequested::default());
@@ -306,7 +306,9 @@ mod tests {
         assert_eq!(held(&builder), None);
         builder.push(UpdatePaused::default());
         assert_eq!(held(&builder), None, "an older worker acknowledges a pause that was requested before the rollback");
-        builder.push(PauseRequested::default()).push(UpdatePaused { by: Some("ada".into()), why: None });
+        builder
+            .push(PauseRequested { by: Some("ada".into()), why: None })
+            .push(UpdatePaused { by: Some("ada".into()), why: None });
         let shown = held(&builder).unwrap().line();
         assert_eq!(
             shown,

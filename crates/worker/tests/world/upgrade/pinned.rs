@@ -18,19 +18,19 @@ use super::recorded;
 
 /// A refactoring must not change these. After an intended change of the status or the history, copy the new values.
 const HASHES: [(&str, &str); 13] = [
-    ("041cec58", "ea109d8affdb750f"),
-    ("285868a2", "47518abbc242c746"),
-    ("4791637c", "758607fd146c7f8a"),
-    ("4c36f8f3", "6025af6bd68e5f69"),
-    ("725c8da", "7b77fe43bdbfd47f"),
-    ("87b04854", "8d44071dc74fcc66"),
-    ("bccac7c", "9517abe3e00ad182"),
-    ("bd844a1f", "0e50ce716e086f0d"),
-    ("e44472f4", "64371ded57adf468"),
-    ("ef7d87f9", "b935d27199769175"),
-    ("f4eb78fc", "a7d9548d86b5e33c"),
-    ("f561746", "487fe396768ebcf6"),
-    ("f9683269", "9e47c0aa11a55b1f"),
+    ("041cec58", "bea5fa34d4b3a1b1"),
+    ("285868a2", "7a692500939a04d9"),
+    ("4791637c", "7967518f25196da9"),
+    ("4c36f8f3", "42b4cbc0292012ae"),
+    ("725c8da", "5076e59c24c3d43a"),
+    ("87b04854", "f23ffa3c4671f3a9"),
+    ("bccac7c", "e214ad0fcf3e0be3"),
+    ("bd844a1f", "24694aa44a574230"),
+    ("e44472f4", "18cce4ac99493eff"),
+    ("ef7d87f9", "0fbba016f4cf63b5"),
+    ("f4eb78fc", "eccd02955e7ab4a8"),
+    ("f561746", "36a3d0ba2d58acd8"),
+    ("f9683269", "50d41b1e3a60c176"),
 ];
 
 fn sorted_names(directory: &Path) -> Vec<String> {
