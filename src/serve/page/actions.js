@@ -95,7 +95,7 @@ export const commandButton = (
 
 export function describeFreeze(/** @type {string} */ cluster, /** @type {Freeze} */ freeze) {
   const why = freeze.why ? `: “${freeze.why}”.` : '.';
-  return `${cluster} is frozen until ${dayAndTime(freeze.until)}, by ${authorOf(freeze)}${why}`;
+  return `Cluster ${cluster} is frozen until ${dayAndTime(freeze.until)}, by ${authorOf(freeze)}${why}`;
 }
 
 /** @returns {Effect} */

@@ -16,6 +16,8 @@ import { capitalize, dayAndTime, now, renderText, sentence, splitCode, timeOfDay
 /** @type {Controls} */
 const NO_CONTROLS = { buttons: {}, commands: new Map() };
 
+const IN_THE_STEPS = 'the command in the next steps';
+
 const HALF_A_DAY_MS = 12 * 3_600_000;
 
 /** Replaces the `approve` command, which would not check the user's permission. */
@@ -59,18 +61,19 @@ export function renderRemedy(/** @type {string} */ text, controls = NO_CONTROLS)
 export function besideSteps(/** @type {Controls} */ controls, /** @type {Step[]} */ steps) {
   const commands = steps.flatMap(({ command, text = '' }) => command ?? splitCode(text).filter(isCommand));
   /** @type {[string, string][]} */
-  const references = commands.map((command) => [command, 'the command in the next steps']);
+  const references = commands.map((command) => [command, IN_THE_STEPS]);
   return { ...controls, commands: new Map([...references, ...controls.commands]) };
 }
 
 /**
  * The remedy of a notice or a wait, unless a button or the next steps replace it.
- * @param {{ code: string, remedy?: string, inSteps?: boolean }} reason
+ * @param {{ code: string, remedy?: string, command?: string, inSteps?: boolean }} reason
  * @param {Controls} controls
  * @returns {HTMLElement[]}
  */
-export function renderRemedyOf({ code, remedy, inSteps }, controls) {
-  if (!remedy || inSteps || controls.buttons[CONTINUES_WITH[code]]) return [];
+export function renderRemedyOf({ code, remedy, command = '', inSteps }, controls) {
+  const isInSteps = inSteps || controls.commands.get(command) === IN_THE_STEPS;
+  if (!remedy || isInSteps || controls.buttons[CONTINUES_WITH[code]]) return [];
   return renderRemedy(code === 'approvalAwaited' && controls.mayNotApprove ? ASK_ANOTHER_OPERATOR : remedy, controls);
 }
 

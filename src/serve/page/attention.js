@@ -86,6 +86,10 @@ function renderAlert(/** @type {Notice} */ notice, /** @type {View} */ view, /**
   // The card of a failure has the remedy for a node that it left down.
   if (update === cluster.update && notice.code === update?.failure?.code) return [renderNotice(notice)];
 
+  // One step starts all the voters that the quorum lacks.
+  const isStartInSteps = cluster.notices.some((other) => other.code === 'quorumLost' && other.inSteps && other.command);
+  if (notice.code === 'voterDown' && notice.command && isStartInSteps) return [renderNotice(notice)];
+
   const mayReview = seen.mayPlan && seen.may.includes('waive');
   if (notice.code === 'earlierDataLoss' && notice.severity === 'warning' && mayReview) {
     return [renderNotice(notice), ...renderRemedy(REVIEW_DATA_LOSS)];

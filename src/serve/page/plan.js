@@ -11,6 +11,15 @@ import { capitalize, clock, plural, renderText, sentence, timeZone, took } from 
 /** @type {Record<string, string>} */
 const GATES = { beforeLeader: 'before the leader', afterFirst: 'after the first node', eachNode: 'before each node' };
 
+/** The form's field for each option that a stored remedy may name. */
+const FIELDS = {
+  '--canary': 'Canary',
+  '--fallback-types': 'Fallback types',
+  '--nodes': 'Nodes',
+  '--not-before': 'Start time',
+  '--window': 'Maintenance window',
+};
+
 const paragraph = (/** @type {Children} */ ...children) => el('p', {}, ...children);
 
 export function planTitle(/** @type {Plan} */ { cluster, targetInstanceType, spec: { operation } }) {
@@ -96,6 +105,8 @@ function renderFindings(/** @type {Plan} */ plan, /** @type {string[]} */ waive,
     const commands = new Map(isWaivable && mayWaive ? [[`--waive ${code} --why REASON`, 'the waiver below']] : []);
     const { lines = findingLines(group), advice = remedy ? renderRemedy(remedy, { buttons: {}, commands }) : [] } =
       pageWording(group, plan, cluster);
+    const words = advice.flatMap((part) => part.textContent.split(/[^\w-]+/));
+    const fields = Object.entries(FIELDS).filter(([option]) => words.includes(option));
     const coded = lines.with(0, `${lines[0]} [${code}]`);
 
     return el(
@@ -103,6 +114,7 @@ function renderFindings(/** @type {Plan} */ plan, /** @type {string[]} */ waive,
       {},
       coded.map((line) => paragraph(el('strong', {}, renderText(sentence(line))))),
       advice,
+      fields.map(([option, field]) => el('p', { class: 'soft' }, `In the form, ${option} is “${field}”.`)),
       isWaivable && mayWaive && waiverBox(code, index, Boolean(waivedBy)),
       isWaivable && !mayWaive && el('p', { class: 'soft' }, 'Your token cannot waive this check.'),
     );

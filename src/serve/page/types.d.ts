@@ -11,6 +11,7 @@ export type Notice = {
   title?: string;
   message: string;
   remedy?: string;
+  command?: string;
   inSteps?: boolean;
   since?: string;
   orEarlier?: boolean;

@@ -93,3 +93,22 @@ async fn a_rejected_booking_is_listed_until_a_later_update_has_done_its_work() {
     tokio::time::pause();
     assert_needs(&rig, 2, &["overdueBooking"]).await;
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_stopped_voter_of_a_cluster_without_updates_has_its_start_command() {
+    let rig = Rig::new(quick_world(45));
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    // The first node is the page's only seed.
+    let instance = rig.world.with(|w| w.instance_of(if w.leader() == Some(1) { 2 } else { 1 }).clone());
+    rig.world.with(|w| w.stop_instances(std::slice::from_ref(&instance))).unwrap();
+    tokio::time::sleep(Duration::from_secs(300)).await;
+    let served = assert_needs(&rig, 0, &["alert"]).await;
+
+    // Most polls do not ask EC2.
+    tokio::time::resume();
+    for _ in 0..3 {
+        tokio::time::sleep(Duration::from_millis(800)).await;
+        let step = served.json("/api/clusters").await["clusters"][0]["steps"][0].take();
+        assert!(step["command"].as_str().is_some_and(|command| command.ends_with(instance.as_str())), "{step}");
+    }
+}

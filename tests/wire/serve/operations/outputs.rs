@@ -209,3 +209,15 @@ async fn the_list_of_updates_names_a_fallback_type_that_was_used() {
     let listed = running.served.until("/api/updates", is_complete).await;
     assert_eq!(listed["updates"][0]["what"], "resize to m6i.xlarge, but 4 nodes got m6i.2xlarge");
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_page_says_that_a_resume_overwrites_an_external_change_of_an_unfinished_node() {
+    let mut config = quick_world(525);
+    config.faults.push(Fault::SomebodyChangesType { to: "m6i.2xlarge".into() });
+    let mut running = Running::start(Rig::new(config), json!({ "targetInstanceType": "m6i.xlarge" }), None).await;
+    running.status_at("paused").await;
+
+    let cluster = running.open_page().await;
+    let effect = cluster["update"]["does"]["resume"].as_str().unwrap();
+    assert_contains(effect, &["esdb-4 to m6i.2xlarge will be overwritten with m6i.xlarge"]);
+}
