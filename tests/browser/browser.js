@@ -90,7 +90,7 @@ export async function clickUntil(/** @type {Locator} */ button, /** @type {Locat
 /** Clicks a button in the open dialog and checks that its request succeeds. */
 export async function submit(/** @type {Page} */ page, /** @type {string} */ name) {
   const [response] = await Promise.all([
-    page.waitForResponse((response) => response.request().method() === 'POST' && response.url().includes('/updates')),
+    page.waitForResponse((response) => response.request().method() !== 'GET' && !response.url().endsWith('plan')),
     page.getByRole('dialog').getByRole('button', { name, exact: true }).click(),
   ]);
   if (!response.ok()) throw new Error(`${name}: ${response.status()} ${await response.text()}`);

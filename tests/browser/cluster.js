@@ -21,6 +21,7 @@ export const TIMEOUT_MS = 120_000;
  * The fields of GET /api/updates/ID that the test reads.
  * @typedef {object} Update
  * @property {string} verdict
+ * @property {number | null} awaits
  * @property {{ code: string }} [waiting]
  * @property {{ type: string }[]} nodes
  */
@@ -60,7 +61,7 @@ export class Cluster {
   url = '';
   /** The token of the operator `ada`. */
   token = randomUUID();
-  /** The token of `bob`, who may not run commands. */
+  /** The token of `bob`, who may neither run commands nor waive checks. */
   tokenWithoutRun = randomUUID();
   directory = mkdtempSync(join(tmpdir(), 'esdb-rollout-browser-'));
   /** The output of the simulator and the worker. */
@@ -80,24 +81,24 @@ export class Cluster {
     },
   };
 
-  /** @returns {Promise<string>} A loopback address that no node uses, once the event store is initialised. */
-  async #simulate(/** @type {string[]} */ ...simulator) {
+  /** @returns {Promise<string>} A loopback address that no node uses, once the simulator has written `file`. */
+  async #simulate(/** @type {string} */ file, /** @type {string[]} */ simulator) {
     if (!existsSync(binary)) throw new Error(`${binary} does not exist; run cargo build, or set ESDB_ROLLOUT_BINARY`);
     process.once('exit', () => this.stop());
     // Each node needs its own address. A random loopback subnet keeps concurrent runs apart.
     const subnet = process.platform === 'linux' ? `127.${randomInt(100, 250)}.${randomInt(256)}` : '127.0.10';
     const [nodes, other] = [`${subnet}.1`, `${subnet}.100`];
     const addresses = ['--base-ip', nodes, '--port', `${await freePort(nodes)}`, '--ec2-ip', other, '--ec2-port', '0'];
-    this.#spawn('sim', '--seed', '1', '--write-config', 'sim.toml', ...addresses, ...simulator);
-    const config = join(this.directory, 'sim.toml');
+    this.#spawn('sim', '--seed', '1', '--write-config', file, ...addresses, ...simulator);
+    const config = join(this.directory, file);
     await this.until('the simulator to start', () => existsSync(config) && readFileSync(config).includes('[clusters.'));
-    await this.run('init');
     return other;
   }
 
   /** Starts the simulator for an `apply` that runs its update itself. */
   async startWithoutWorker() {
-    await this.#simulate();
+    await this.#simulate('sim.toml', []);
+    await this.run('init');
     const config = join(this.directory, 'sim.toml');
     writeFileSync(config, `standing_worker = false\n${readFileSync(config)}`);
   }
@@ -113,9 +114,22 @@ export class Cluster {
 
   /** Starts the simulator with the extra arguments `simulator`, runs `init`, and starts the worker. */
   async start(/** @type {string[]} */ ...simulator) {
-    const other = await this.#simulate(...simulator);
+    await this.#serve(await this.#simulate('sim.toml', simulator));
+  }
+
+  /** Like `start`, and adds the cluster `staging`, which has a simulator of its own. */
+  async startTwo(/** @type {string[]} */ simulator, /** @type {string[]} */ staging) {
+    const [other] = await Promise.all([this.#simulate('sim.toml', simulator), this.#simulate('staging.toml', staging)]);
+    const [, section] = readFileSync(join(this.directory, 'staging.toml'), 'utf8').split('[clusters.sim]');
+    appendFileSync(join(this.directory, 'sim.toml'), `\n[clusters.staging]${section}`);
+    await this.#serve(other);
+  }
+
+  /** Runs `init`, and starts the worker on the address `other`. */
+  async #serve(/** @type {string} */ other) {
+    await this.run('init');
     appendFileSync(join(this.directory, 'sim.toml'), commands(this.directory));
-    const tokens = `ada steer,start,approve,run ${this.token}\nbob steer,start ${this.tokenWithoutRun}\n`;
+    const tokens = `ada steer,start,approve,run,waive ${this.token}\nbob steer,start ${this.tokenWithoutRun}\n`;
     writeFileSync(join(this.directory, 'tokens'), tokens, { mode: 0o600 });
     const address = `${other}:${await freePort(other)}`;
     this.url = `http://${address}/`;
@@ -142,7 +156,7 @@ export class Cluster {
 
   /** @returns {Promise<string>} The id of the cluster's update, as soon as it has one. */
   async updateId() {
-    const read = async () => (await this.#get('api/clusters')).clusters[0].update?.update;
+    const read = async () => (await this.asBob('clusters')).clusters[0].update?.update;
     await this.until('the update to be admitted', read);
     return read();
   }
@@ -151,7 +165,7 @@ export class Cluster {
   async elect() {
     /** @returns {Promise<{ name: string, address: string } | undefined>} */
     const leader = async () => {
-      const { nodes } = (await this.#get('api/clusters')).clusters[0];
+      const { nodes } = (await this.asBob('clusters')).clusters[0];
       if (!nodes.every((/** @type {{ serves: boolean }} */ node) => node.serves)) return undefined;
       return nodes.find((/** @type {{ state: string }} */ node) => node.state === 'Leader');
     };
@@ -167,12 +181,12 @@ export class Cluster {
 
   /** @returns {Promise<Update>} */
   update(/** @type {string} */ id) {
-    return this.#get(`api/updates/${id}`);
+    return this.asBob(`updates/${id}`);
   }
 
   /** @returns {Promise<StoredEvent[]>} */
   history(/** @type {string} */ id) {
-    return this.#get(`api/updates/${id}/history`);
+    return this.asBob(`updates/${id}/history`);
   }
 
   /** Polls until `condition` holds. Fails as soon as the simulator or the worker exits. */
@@ -186,11 +200,34 @@ export class Cluster {
     }
   }
 
-  async #get(/** @type {string} */ path) {
-    const headers = { authorization: `Bearer ${this.token}` };
-    const response = await fetch(this.url + path, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
-    if (!response.ok) throw new Error(`GET ${path}: ${response.status} ${await response.text()}`);
+  async untilEnded(/** @type {string} */ id) {
+    await this.until(
+      `update ${id} to end`,
+      async () => !['running', 'parked'].includes((await this.update(id)).verdict),
+    );
+  }
+
+  /**
+   * Sends a request to the API, which must succeed.
+   * @param {string} token
+   * @param {string} path
+   * @param {object} [body] Makes it a POST.
+   */
+  async api(token, path, body) {
+    const method = body ? 'POST' : 'GET';
+    const headers = { authorization: `Bearer ${token}`, 'content-type': 'application/json' };
+    const options = { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) };
+    const response = await fetch(`${this.url}api/${path}`, options);
+    if (!response.ok) throw new Error(`${method} ${path}: ${response.status} ${await response.text()}`);
     return response.json();
+  }
+
+  /**
+   * @param {string} path
+   * @param {object} [body]
+   */
+  asBob(path, body) {
+    return this.api(this.tokenWithoutRun, path, body);
   }
 
   #spawn(/** @type {string[]} */ ...args) {

@@ -104,7 +104,7 @@ export async function assertFailedPatch(page, cluster) {
   await cluster.run('start', '--run', 'audit', '--nodes', second, '--wait');
   await cluster.run('start', '--run', 'patch', '--nodes', first, '--wait');
   await page.reload();
-  await page.locator('#failure-steps', { hasText: 'esdb-rollout retry' }).waitFor();
+  await page.locator('#failure-steps', { hasText: '“Retry” on this page' }).waitFor();
   assert.ok(await page.locator('#done-by').isHidden(), 'neither update has patched the remaining node');
 
   await cluster.run('apply', '--run', 'patch', '--nodes', `${first},${second}`, '--yes');
@@ -143,7 +143,10 @@ export async function assertBooking(page, cluster) {
   const year = new Date().getFullYear() + 1;
   await open(page, cluster);
   await planBooking(page, `${year}-07-01T02:00`);
-  const [sent] = await Promise.all([page.waitForRequest('**/api/updates'), submit(page, 'Schedule this update')]);
+  const [sent] = await Promise.all([
+    page.waitForRequest((request) => request.method() === 'PUT'),
+    submit(page, 'Schedule this update'),
+  ]);
   const { run, notBefore, planDigest, gates } = sent.postDataJSON();
   assert.deepEqual([run, notBefore], [{ command: 'audit' }, `${year}-07-01T00:00:00.000Z`]);
   assert.deepEqual([planDigest, gates], [undefined, undefined]);

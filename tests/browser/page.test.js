@@ -67,7 +67,8 @@ async function assertServerVerdict(/** @type {Page} */ page) {
   const headline = 'sim: this machine cannot reach any node';
   await editStatus(page, (json) => {
     const notices = [{ code: 'nodeUnreachable', severity: 'warning', message: markup('notice-text') }];
-    Object.assign(json.clusters[0], { headline, notices, attention: 'alert' });
+    const needsOperator = [{ kind: 'alert', title: 'no node responds' }];
+    Object.assign(json.clusters[0], { headline, notices, attention: 'alert', needsOperator });
     Object.assign(json.clusters[0].update, { recommended: undefined, worker: 'replaced-worker' });
   });
   await page.locator('#about', { hasText: 'replaced-worker' }).waitFor();
@@ -207,9 +208,9 @@ async function rollbackSteps(/** @type {Page} */ page) {
 async function assertRefusal(/** @type {Page} */ page, /** @type {string[]} */ errors) {
   const command = `esdb-rollout apply --cluster sim --target-type ${NEW_TYPE}`;
   const json = { error: 'this would overwrite a later resize', remedy: `to do it on purpose: \`${command}\`` };
-  await page.route('**/retry', (route) => route.fulfill({ status: 409, json }), { times: 1 });
-  await assert.rejects(perform(page, 'Retry', 'again'), /409/);
-  assert.equal(await page.locator('#ask-wrong .command code').textContent(), command);
+  await page.route('**/retry-plan', (route) => route.fulfill({ status: 409, json }), { times: 1 });
+  await clickUntil(page.getByRole('button', { name: 'Retry…' }), page.getByRole('dialog'));
+  assert.equal(await page.locator('#plan-wrong .command code').textContent(), command);
   await page.getByRole('button', { name: 'Close' }).click();
   assert.match(errors.pop() ?? '', /409/);
 }

@@ -36,7 +36,7 @@ export async function assertPlan(page, errors) {
   assert.ok(await dialog.getByLabel('Target instance type').isHidden(), 'the plan replaces the form');
   const warnings = await dialog.locator('.objections li').allInnerTexts();
   assert.equal(warnings.length, 1, warnings.join('\n'));
-  assert.match(warnings[0], /^esdb-1, esdb-2, esdb-3: [^\n]+ \[memoryShrinks\]\.\n+[^\n]+$/);
+  assert.match(warnings[0], /^esdb-1, esdb-2, esdb-3: [^\n]+ \[memoryShrinks\]\.\n+[^\n]+\n+Waive memoryShrinks$/);
   assert.ok(await dialog.getByRole('table').isHidden(), 'the usage is folded');
   await assertInView(start);
   await dialog.getByText('Current resource usage').click();
@@ -51,14 +51,15 @@ export async function assertPlan(page, errors) {
   assert.equal(await dialog.getByLabel('Reason').inputValue(), 'first');
 
   const json = { error: 'the plan has changed', remedy: 'plan again' };
-  await page.route('**/api/updates', (route) => route.fulfill({ status: 409, json }), { times: 1 });
+  await page.route('**/api/updates/*', (route) => route.fulfill({ status: 409, json }), { times: 1 });
   await dialog.getByLabel('Reason').fill('');
   await start.click();
   await dialog.getByLabel('Reason').fill('second');
-  const [sent] = await Promise.all([page.waitForRequest('**/api/updates'), start.click()]);
+  const [sent] = await Promise.all([page.waitForRequest('**/api/updates/*'), start.click()]);
   assert.deepEqual(sent.postDataJSON(), { ...request, planDigest: plan.digest, why: 'second' });
   await assertInView(dialog.getByText('The plan has changed.'));
-  assert.match(errors.pop() ?? '', /409/);
+  // The page has also asked whether the update exists.
+  assert.match(errors.splice(-2).join(), /409.*404/);
 
   await page.keyboard.press('Escape');
   await page.setViewportSize(DESKTOP);
@@ -77,7 +78,7 @@ export async function assertRefusedPlan(page) {
   const refusals = await dialog.locator('.objections li').allInnerTexts();
   assert.equal(refusals.length, 1, refusals.join('\n'));
   assert.deepEqual(refusals[0].match(/esdb-\d/g), ['esdb-1', 'esdb-2', 'esdb-3']);
-  assert.deepEqual(await dialog.getByRole('button').allInnerTexts(), ['Back']);
+  assert.deepEqual(await dialog.getByRole('button').allInnerTexts(), ['Plan again', 'Back']);
 
   await dialog.getByRole('button', { name: 'Back' }).click();
   await showPlan(page, 'm6i.xlarg');

@@ -61,7 +61,7 @@ test('a sold-out type is shown at once, with what follows', { timeout: 300_000 }
   await failed.goto(`${failing.url}#token=${failing.token}`);
   await failed.locator('#failure', { hasText: 'EC2 had no capacity for m6i.xlarge' }).waitFor();
   const text = await failed.locator('#update').innerText();
-  for (const once of ['InsufficientInstanceCapacity', 'EC2 error', '--fallback-types', 'esdb-rollout retry']) {
+  for (const once of ['InsufficientInstanceCapacity', 'EC2 error', '--fallback-types', '“Retry”']) {
     assert.equal(text.split(once).length - 1, 1, `${once} in:\n${text}`);
   }
   assert.deepEqual(errors, []);
