@@ -220,7 +220,7 @@ class Examples(unittest.TestCase):
         output = self.apply(instance_type="m6i.xlarge")
         self.assert_types("m6i.xlarge")
         # No tag names Terraform, so it was recognised by the client token.
-        self.assertIn("DRIFT: Terraform manages", output)
+        self.assertIn("Terraform ignores the instance type", output)
         self.assert_no_changes()
 
         # Ctrl-C while a node is down.
