@@ -849,6 +849,11 @@ async fn an_alarm_that_is_delivered_twice_starts_one_update() {
     let _worker = rig.spawn(2);
     let stream = Rig { update, ..rig.share() }.until_end(LIMIT).await;
     assert_eq!(stream.expect_rejected().reasons[0].found, "esdb-4 has the type m6i.2xlarge, not m6i.large");
+
+    // The function's metric counts a rejection, whichever delivery or worker it comes from.
+    tokio::time::resume();
+    let failure = deliver(event.replace("eventstore-cpu", "eventstore-memory")).await.unwrap();
+    assert!(failure.contains(": 409 "), "{failure}");
 }
 
 /// Counts reads from the event store.
