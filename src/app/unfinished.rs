@@ -11,7 +11,7 @@ use crate::ports::{Clock, EventLog};
 use crate::store::status::read_without_leader;
 use crate::store::tracked::Tracked;
 use crate::views::quoted;
-use crate::worker::heir;
+use crate::worker::superseding_update;
 
 /// How many updates are searched for the latest plan.
 const RECENT_UPDATES: usize = 4;
@@ -66,7 +66,7 @@ pub(crate) async fn unfinished_update(
     };
 
     let Some(&latest) = admitted.ever.last() else { return Ok(None) };
-    let superseding = heir(log, clock, latest, cluster).await?;
+    let superseding = superseding_update(log, clock, latest, cluster).await?;
     let Some(update) = superseding.or(admitted.active) else { return Ok(None) };
     let tracked = read_even_without_leader(log, clock, update).await?;
     Ok(unless_ended(tracked))

@@ -29,7 +29,7 @@ use crate::store::tracked::{Tracked, read_many};
 use crate::update::Warning;
 use crate::views::progress::Progress;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
-use crate::worker::{AwsEvent, Freeze, events_of_aws, heir};
+use crate::worker::{AwsEvent, Freeze, events_of_aws, superseding_update};
 
 /// Minimum interval between refreshes, regardless of the number of clients.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);
@@ -422,7 +422,8 @@ impl ClusterReader {
         let Admissions { active, ever, .. } = &self.admissions;
         let superseding = match active.and_then(|active| self.updates.loaded.get(&active)) {
             Some(loaded) if loaded.is_superseded() => {
-                let superseding = heir(&*context.log, &*context.clock, loaded.tracked.update, &self.name).await?;
+                let superseding =
+                    superseding_update(&*context.log, &*context.clock, loaded.tracked.update, &self.name).await?;
                 superseding.filter(|update| !ever.contains(update))
             }
             Some(_) | None => None,

@@ -14,7 +14,7 @@ use esdb_rollout::sim::model::{ExpectedRevision, Fault, Write};
 use esdb_rollout::store::checkpoint::Checkpoint;
 use esdb_rollout::store::reads::read_all;
 use esdb_rollout::views::why::Why;
-use esdb_rollout::worker::{StartPoint, Stop, WorkerError, heir};
+use esdb_rollout::worker::{StartPoint, Stop, WorkerError, superseding_update};
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
@@ -280,7 +280,7 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
     assert!(why.detail.contains(&parked.code), "{why:?}");
     assert_eq!(why.remedy.as_deref(), Some(&*parked.remedy), "{why:?}");
     assert_eq!(
-        heir(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await,
+        superseding_update(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await,
         Ok(Some(next.update)),
         "`list` shows it"
     );
@@ -289,7 +289,7 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
     next.append(Event::CancelRequested(CancelRequested { by: Some("ann".into()), ..Default::default() }), 3).await;
     let next_stream = next.until_end(Duration::from_secs(30)).await;
     assert!(matches!(next_stream.state().end, Some(End::Cancelled(_))), "{:?}", next_stream.state().end);
-    assert_eq!(heir(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await, Ok(None));
+    assert_eq!(superseding_update(&*rig.log, &*rig.clock, rig.update, &"prod".into()).await, Ok(None));
     let stream = rig.read().await;
     assert!(stream.state().end.is_none(), "the old update stays cancelled");
     assert!(stream.state().cancelled.is_some(), "the old update stays cancelled");

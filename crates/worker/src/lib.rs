@@ -72,7 +72,7 @@ pub use scheduled_events::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
 pub use store::freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, frozen};
 pub use store::queue::{FailuresReviewed, Limits, Queue, REVIEWED, WhyQueued};
-pub use supersede::{heir, rollback_dropped};
+pub use supersede::{rollback_dropped, superseding_update};
 pub use survey::{first_gossip, instance_at, read_membership, survey_members, survey_with_stale_entries};
 
 /// The configuration and clients of one managed cluster.

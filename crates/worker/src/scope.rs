@@ -4,7 +4,7 @@
 
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::store::reads::fold_update;
-use crate::supersede::heir;
+use crate::supersede::superseding_update;
 use crate::{StartPoint, Worker};
 
 /// Determines how a worker finds its updates. It does not affect how an update is executed.
@@ -50,7 +50,9 @@ impl Scope {
         let is_obstacle = match fold_update(log, admitted, clock.now()).await {
             Ok(state) if state.end.is_some() => Ok(true),
             Ok(state) if state.cancelled.is_none() => Ok(false),
-            Ok(_) => heir(log, clock, admitted, cluster).await.map(|superseding| superseding == Some(*own_update)),
+            Ok(_) => superseding_update(log, clock, admitted, cluster)
+                .await
+                .map(|superseding| superseding == Some(*own_update)),
             Err(error) => Err(error),
         };
         is_obstacle.unwrap_or_else(|error| {

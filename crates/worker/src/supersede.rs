@@ -68,7 +68,7 @@ pub(super) fn claim(recorded: &Recorded) -> Option<UpdateId> {
 ///
 /// # Errors
 /// Fails if the event store is unavailable or denies a read.
-pub async fn heir(
+pub async fn superseding_update(
     log: &dyn EventLog,
     clock: &dyn Clock,
     of: UpdateId,

@@ -34,7 +34,7 @@ use crate::views::screen::{Form, Screen, Text, ago};
 use crate::views::trouble::UpdateStatus;
 use crate::views::update_state::UpdateState;
 use crate::views::{plain, short_seconds};
-use crate::worker::heir;
+use crate::worker::superseding_update;
 
 /// How many clusters are read at a time. Each also reads several of its updates at a time.
 const CONCURRENT_CLUSTERS: usize = 6;
@@ -186,7 +186,7 @@ impl UpdateList {
             Err(error) => return self.skip(error, format!("the updates of {cluster}")),
         };
         let superseding = match active {
-            Some(active) => heir(log, clock, active, cluster)
+            Some(active) => superseding_update(log, clock, active, cluster)
                 .await
                 .map_err(|e| Failure::from(e).during(format!("reading update {active}")))?,
             None => None,
