@@ -22,6 +22,9 @@ RUN cargo build --locked --profile "$PROFILE" --package esdb-rollout
 COPY projections projections
 COPY crates crates
 COPY src src
+COPY build.rs ./
+# For `--version`, because the context has no .git.
+ARG ESDB_ROLLOUT_COMMIT
 # Cargo detects changes by modification time, and COPY preserves the checkout's older times.
 RUN find src crates -name '*.rs' -exec touch {} + && \
     cargo build --locked --profile "$PROFILE" --package esdb-rollout && \

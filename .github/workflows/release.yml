@@ -12,6 +12,7 @@ concurrency:
 env:
   # An image name must be in lower case, so the steps use ${IMAGE,,}.
   IMAGE: ghcr.io/${{ github.repository }}
+  ESDB_ROLLOUT_COMMIT: ${{ github.sha }}
 
 jobs:
   linux:
@@ -38,13 +39,13 @@ jobs:
       - name: Check that the tag matches Cargo.toml
         run: grep -qxF "version = \"${VERSION#v}\"" Cargo.toml
       - name: Build the image
-        run: docker build --build-arg PROFILE=dist --tag "${IMAGE,,}:${VERSION#v}-$ARCH" .
+        run: docker build --build-arg PROFILE=dist --build-arg ESDB_ROLLOUT_COMMIT --tag "${IMAGE,,}:${VERSION#v}-$ARCH" .
       - name: Rehearse with the image's binary
         run: |
           container=$(docker create "${IMAGE,,}:${VERSION#v}-$ARCH")
           docker cp "$container:/usr/local/bin/esdb-rollout" .
           docker rm "$container"
-          ./esdb-rollout --version | grep -qxF "esdb-rollout ${VERSION#v}"
+          ./esdb-rollout --version | grep -qxF "esdb-rollout ${VERSION#v} (${ESDB_ROLLOUT_COMMIT:0:8})"
           file esdb-rollout | tee /dev/stderr | grep -qE 'static(ally|-pie) linked'
           ./esdb-rollout rehearse
       - name: Build the archive and the Debian package

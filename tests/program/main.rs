@@ -7,6 +7,7 @@ mod applications;
 mod apply;
 mod audit_trail;
 mod aws;
+mod build_script;
 mod cli_plan;
 mod cli_secure;
 mod cli_store;

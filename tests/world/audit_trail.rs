@@ -92,7 +92,11 @@ async fn a_stated_name_never_stands_alone_and_no_origin_changes_the_fold() {
     append(&rig, CancelRequested { superseded_by: None, by: cto(), why: None }, ada()).await;
     rig.until_end(LIMIT).await;
 
-    let events = stored(&rig).await;
+    let mut events = stored(&rig).await;
+    let planned = events.iter_mut().find(|event| event.event_type == "UpdatePlanned").unwrap();
+    let waived = json!({ "code": "placementGroup", "found": "a group", "outcome": "failed", "waivedBy": "cto" });
+    planned.data["checks"].as_array_mut().unwrap().push(waived);
+
     let with_origin = |origin: Value| {
         let mut events = events.clone();
         events.iter_mut().for_each(|event| event.metadata["origin"] = origin.clone());

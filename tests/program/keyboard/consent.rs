@@ -81,7 +81,7 @@ fn a_repeated_job_does_not_lift_an_operators_pause() {
     terminal.exits(exit::INTERRUPTED);
 
     // An operator's pause blocks the job, both before and after a recovery.
-    let pause = terminal.fixture.outcome(&["pause", "--by", "bob", "--why", "incident"]);
+    let pause = terminal.fixture.command(&["pause", "--why", "incident"]).env("USER", "bob").outcome();
     assert_outcome(pause, 0, &["the command is stored"]);
     assert_outcome(terminal.fixture.outcome(&job), exit::NEEDS_OPERATOR, &["paused by bob: incident"]);
     terminal.fixture.run_ok(&["apply", "--recover"]);
