@@ -167,7 +167,7 @@ async fn a_restart_before_the_update_causes_a_wait_for_a_voter_but_not_for_a_rep
         let waited = time_of(&stream, "InstanceStopRequested").duration_since(killed).as_secs();
         assert!(expected_wait.contains(&waited), "{waited} s\n{shown}");
 
-        let delay_detail = format!("voter {} restarted 6", name(restarting));
+        let delay_detail = format!("voter {} restarted recently", name(restarting));
         assert_eq!(shown.contains(&delay_detail), is_voter && !is_hidden, "{shown}");
         assert_eq!(stream.verdict(), "completed", "the update continues automatically\n{shown}");
         truth.check();
