@@ -77,6 +77,20 @@ pub(super) fn first_line(output: &str) -> String {
 }
 
 #[test]
+fn a_request_without_a_worker_has_steps_for_a_script_and_for_a_reader() {
+    let fixture = configured();
+    for options in ["", "--not-before 2099-01-03T02:00:00Z"] {
+        let update = first_line(&shell(&fixture, &format!("esdb-rollout start --strategy restart {options}"), 0, &[]));
+        let status = format!("esdb-rollout status {update}");
+        shell(&fixture, &status, 0, &[&format!("`esdb-rollout apply --update {update} --yes`")]);
+
+        let for_a_reader = shell(&fixture, &format!("{AS_APP} {status}"), 0, &["Next: ask an operator"]);
+        assert!(!for_a_reader.contains("esdb-rollout cancel"), "{for_a_reader}");
+        shell(&fixture, &format!("esdb-rollout cancel {update}"), 0, &[]);
+    }
+}
+
+#[test]
 fn init_keeps_earlier_updates_and_a_new_member_of_the_group_takes_over() {
     let fixture = configured();
     append(&fixture, "$$frozenCluster-prod", "$metadata", &json!({ "$maxCount": 9, "$acl": { "$r": "$ops" } }));

@@ -6,7 +6,8 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::queue::Queue;
 use crate::tracked::Tracked;
 use crate::update::booking::Booking;
-use crate::views::why::{Why, scheduled};
+use crate::views::steps::apply_command;
+use crate::views::why::{Why, booking_remedy, scheduled};
 
 /// `None` if a due booking lacks only a worker, or its stream has the whole reason. The texts have no durations, so that
 /// they change only with the cause.
@@ -20,12 +21,8 @@ pub(super) async fn booking_wait(
 ) -> Result<Option<Why>, ReadError> {
     let now = clock.wall();
     let cluster = &booking.request.cluster;
-    let update = tracked.update;
     if booking.request.starts_after(now) && !has_standing_worker {
-        return Ok(Some(scheduled(booking.due_at).remedy(format!(
-            "no standing worker serves {cluster}, so start one before then: `esdb-rollout worker`; or keep this \
-             command running: `esdb-rollout apply --update {update}`"
-        ))));
+        return Ok(Some(scheduled(booking.due_at).remedy(booking_remedy(cluster, &apply_command(tracked.update)))));
     }
     if booking.request.starts_after(now) || booking.is_missed(now) {
         return Ok(None);

@@ -3,7 +3,7 @@
 use super::UpdateStatus;
 use crate::advice::steps::{Action, Step};
 use crate::domain::reason;
-use crate::recorded::why::worker_remedy;
+use crate::recorded::why::{booking_remedy, worker_remedy};
 use crate::text::commands::apply_command;
 
 impl UpdateStatus {
@@ -13,9 +13,24 @@ impl UpdateStatus {
         for command in commands.filter_map(|step| step.command.as_mut()) {
             command.push_str(" --yes");
         }
-        if self.awaits_its_first_worker() {
-            self.set_remedy(&worker_remedy(&format!("{} --yes", apply_command(self.progress.update))));
+        if !self.is_read_only
+            && let Some(remedy) =
+                self.remedy_without_a_worker(&format!("{} --yes", apply_command(self.progress.update)))
+        {
+            self.set_remedy(&remedy);
         }
+    }
+
+    /// The advice for a request or a booking that no worker is there to pick up, with this `apply` command.
+    pub(super) fn remedy_without_a_worker(&self, apply: &str) -> Option<String> {
+        if self.awaits_its_first_worker() {
+            return Some(worker_remedy(apply));
+        }
+
+        let waiting = self.progress.waiting.as_ref()?;
+        let is_an_unserved_booking = waiting.code == reason::NOT_BEFORE && waiting.remedy.is_some();
+        let cluster = self.progress.cluster.as_ref()?;
+        is_an_unserved_booking.then(|| booking_remedy(cluster, apply))
     }
 
     /// Removes `--answers` from the step that approves a requested gate, for a user whom `approve` can ask.
@@ -60,7 +75,7 @@ impl UpdateStatus {
         self.status.steps = steps;
     }
 
-    fn set_remedy(&mut self, remedy: &str) {
+    pub(super) fn set_remedy(&mut self, remedy: &str) {
         if let Some(why) = &mut self.progress.waiting {
             why.remedy = Some(remedy.to_owned());
         }

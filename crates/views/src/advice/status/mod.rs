@@ -69,6 +69,9 @@ pub struct UpdateStatus {
     /// Whether `resume` runs the update if no other process does.
     #[serde(skip)]
     is_offered: bool,
+    /// Whether the reader's login may not write.
+    #[serde(skip)]
+    pub(crate) is_read_only: bool,
     #[serde(skip)]
     pub(crate) if_killed: Option<String>,
     #[serde(skip)]
@@ -146,6 +149,7 @@ impl UpdateStatus {
             done_by: heard.later.done_by,
             later: heard.later,
             is_offered: situation.offered_update().is_some(),
+            is_read_only: heard.is_read_only,
             steps_of_another: None,
             only_needs_apply: situation.only_needs_apply(),
             if_killed: situation.if_killed(&status.steps),
@@ -168,6 +172,9 @@ impl UpdateStatus {
         steps::leave_to_an_operator(&mut self.status.steps);
         if let Some(failure) = &mut self.failure {
             steps::leave_to_an_operator(&mut failure.steps);
+        }
+        if let Some(remedy) = self.remedy_without_a_worker(&steps::apply_command(self.progress.update)) {
+            self.set_remedy(&format!("ask an operator, with their login: {remedy}"));
         }
         if let Some(start) = situation.start_without_a_process() {
             self.status.steps.retain(|step| step.command != start.command);

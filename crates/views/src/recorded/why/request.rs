@@ -1,7 +1,7 @@
 //! Describes a request that has no plan yet.
 
 use super::Why;
-use crate::domain::ids::UpdateId;
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::Code;
 use crate::lifecycle::state::State;
 use crate::text::commands::apply_command;
@@ -75,6 +75,14 @@ pub(super) fn status_remedy(other: UpdateId) -> String {
 pub(super) fn no_worker(id: &dyn std::fmt::Display, state: &State, now: jiff::Timestamp) -> Why {
     Why::of(Code::NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now)))
         .remedy(worker_remedy(&apply_command(id)))
+}
+
+/// The remedy for a booking of a cluster that has no standing worker.
+pub fn booking_remedy(cluster: &ClusterName, apply: &str) -> String {
+    format!(
+        "no standing worker serves {cluster}, so start one before then: `esdb-rollout worker`; or keep this command \
+         running: `{apply}`"
+    )
 }
 
 pub(crate) fn worker_remedy(apply: &str) -> String {

@@ -46,6 +46,7 @@ impl UpdateStatus {
 
     /// The command that withdraws the request, while no worker has picked it up.
     pub(super) fn withdrawal(&self) -> Option<String> {
-        self.awaits_its_first_worker().then(|| format!("esdb-rollout cancel {}", self.progress.update))
+        let may_withdraw = self.awaits_its_first_worker() && !self.is_read_only;
+        may_withdraw.then(|| format!("esdb-rollout cancel {}", self.progress.update))
     }
 }
