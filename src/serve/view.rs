@@ -354,8 +354,9 @@ impl ClusterView {
         };
 
         let Status { headline, members, notices, steps, .. } = status;
+        let last_change = updates.latest_with(|outline| outline.has_selected_a_node);
         let node_view = |member: Member| NodeView {
-            instance_type: types.and_then(|types| instance_type(&member, types, loaded)),
+            instance_type: types.and_then(|types| instance_type(&member, types, last_change)),
             version: nodes.and_then(|poll| poll.node(&member.address)).and_then(|node| node.version.clone()),
             needs_attention: member.needs_attention()
                 || out_of_service.iter().any(|out| out.node == member.name && !out.comes_back),

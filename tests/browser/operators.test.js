@@ -95,6 +95,7 @@ async function assertDialogsFollow(/** @type {Scene} */ scene, /** @type {string
 
   await open(page, 'Resume');
   await assertRefusedAfter(scene, 'Resume', () => steer('resume').then(() => steer('pause', 'disk errors')));
+  await dialog.getByText(/by bob.*disk errors/).waitFor();
   await dialog.getByRole('button', { name: 'I have read it' }).click();
   await submit(page, 'Resume');
 
@@ -152,6 +153,9 @@ async function assertProblemsStay(/** @type {Scene} */ { page, cluster, proxy },
   await page.goto(`${proxy.url}#sim/${resize}`);
   await page.getByText('This is not the cluster’s current update').waitFor();
   assert.deepEqual(await page.locator('#commands button').allInnerTexts(), ['Roll back…']);
+  const dialog = await open(page, 'Roll back');
+  assert.equal(await dialog.getByText('m6i.xlarge → m6i.large').count(), 2, 'no type from before the resize is used');
+  await dialog.getByRole('button', { name: 'Close' }).click();
   assert.match(await page.locator('#clusters .alarm').innerText(), /^staging\s*esdb-1 LOST ITS DATA, and 1 more$/);
   assert.match(await page.title(), /^▲ staging: esdb-1 LOST ITS DATA/);
 

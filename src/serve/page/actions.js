@@ -3,7 +3,7 @@
 /** @import { Controls } from './advice.js' */
 /** @import { Cluster, Clusters, Command, Freeze, Update } from './types.js' */
 import { el } from './dom.js';
-import { authorOf, dayAndTime } from './text.js';
+import { authorOf, dayAndTime, sentence } from './text.js';
 import { hasEnded } from './view.js';
 
 /**
@@ -17,6 +17,7 @@ import { hasEnded } from './view.js';
  * @property {string} label
  * @property {string} text
  * @property {[string, string][]} [steps] Each node that would change, and its change.
+ * @property {string} [cause] The pause, gate or failure that the action responds to, in words.
  * @property {object} subject The fields of the request that identify what the action responds to. The worker refuses the
  *   action if they are out of date.
  * @property {boolean} isPossible
@@ -48,10 +49,13 @@ export function labelOf(/** @type {Command} */ command, /** @type {Update} */ up
   return update.waiting?.code === 'windowClosed' ? 'Roll back outside the window' : LABELS.rollback;
 }
 
+/** The notice about a later update that has changed what this one left, if there is one. */
+const laterUpdateOf = (/** @type {Update} */ { notices }) => notices.find(({ code }) => code === 'laterUpdate');
+
 /** The update's commands, without those that a later update has made pointless. */
 export function offeredCommands(/** @type {Update} */ update) {
-  const isOvertaken = update.notices.some(({ code }) => code === 'laterUpdate');
-  return update.commands.filter((command) => !isOvertaken && !(command === 'retry' && update.doneBy));
+  if (laterUpdateOf(update)) return [];
+  return update.commands.filter((command) => !(command === 'retry' && update.doneBy));
 }
 
 /**
@@ -141,15 +145,17 @@ export function effectOnUpdate(
   };
   // A command that stops an update stays possible whatever the update does meanwhile, unless it ends.
   const isStop = ['pause', 'cancel', 'rollback'].includes(command);
-  const does = update.does[command];
+  const later = laterUpdateOf(update);
+  const does = later ? undefined : update.does[command];
   const isPossible = Boolean(does) || (isStop && !ended);
   const consequence = isPossible ? 'This may have no effect any more.' : 'This is no longer possible.';
 
   return {
     // In a dialog, “Cancel” alone would read as “Close”.
     label: command === 'cancel' ? 'Cancel the update' : labelOf(command, update, cluster),
-    text: does ?? `${consequence} ${update.summary}.`,
-    steps: command === 'rollback' ? rollbackLines(update, cluster) : [],
+    text: does ?? `${consequence} ${sentence(later?.message ?? update.summary)}`,
+    cause: update.waiting?.detail,
+    steps: command === 'rollback' && !later ? rollbackLines(update, cluster) : [],
     subject: subjects[command],
     isPossible,
   };

@@ -12,7 +12,7 @@ import { newId, send } from './api.js';
 import { $, button, dialog, el, input, show } from './dom.js';
 import { idAfterFailure } from './new-update.js';
 import { Resource } from './resource.js';
-import { renderText, timeZone } from './text.js';
+import { renderText, sentence, timeZone } from './text.js';
 import { findUpdate } from './view.js';
 
 /** Stopping an update is harmless and can be urgent, and so is letting it continue. */
@@ -91,7 +91,7 @@ export function refreshConfirmation(/** @type {Clusters} */ seen, /** @type {Upd
 }
 
 function render(/** @type {Confirmation} */ { target, effect, reviewed, isSending }) {
-  const { label, text, steps = [], isPossible } = effect;
+  const { label, text, cause, steps = [], isPossible } = effect;
   const hasChanged = isPossible && JSON.stringify(effect.subject) !== JSON.stringify(reviewed);
 
   show('ask-title', `${label}?`);
@@ -101,7 +101,8 @@ function render(/** @type {Confirmation} */ { target, effect, reviewed, isSendin
     steps.map(([node, change]) => el('li', {}, `${node}: `, el('strong', { class: 'whole' }, change))),
   );
   $('ask-changed').hidden = !hasChanged;
-  show('ask-change', hasChanged && `${CHANGES[target.action]} since you opened this dialog.`);
+  const change = `${CHANGES[target.action]} since you opened this dialog.`;
+  show('ask-change', hasChanged && renderText(cause ? `${change} ${sentence(cause)}` : change));
   button('ask-review').dataset.target = JSON.stringify(target);
   show('ask-do', label);
   // A freeze that shortens no other needs no review, and may be urgent.

@@ -150,7 +150,9 @@ document.addEventListener('click', ({ target }) => {
   const json = target instanceof Element && target.closest('button')?.dataset.target;
   if (json) openAction(JSON.parse(json));
 });
-addEventListener('hashchange', ({ oldURL }) => {
+addEventListener('hashchange', ({ oldURL, newURL }) => {
+  // A link with a token must return to the address that it replaced, which only its own event has.
+  if (newURL !== location.href) return;
   const token = sessionStorage.getItem('token');
   takeTokenFromAddress(new URL(oldURL).hash);
   if (hasToken() && token !== sessionStorage.getItem('token')) signIn();

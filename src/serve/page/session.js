@@ -2,7 +2,7 @@
 
 /** @import { Clusters } from './types.js' */
 import { decode } from './address.js';
-import { $, dialog, input, show } from './dom.js';
+import { $, dialog, el, input, show } from './dom.js';
 
 export const hasToken = () => sessionStorage.getItem('token') !== null;
 
@@ -48,7 +48,8 @@ export const isSignedOut = () => !$('sign-in').hidden && !hasToken();
 export function showSignedIn(/** @type {Clusters} */ { worker, you, may }) {
   $('sign-in').hidden = true;
   $('sign-out').hidden = !hasToken();
-  show('source', `worker ${worker}, signed in as ${you}${may.length > 1 ? '' : ', read-only'}`);
+  const access = may.length > 1 ? '' : ', read-only';
+  show('source', el('span', { id: 'source-worker' }, `worker ${worker}, `), `signed in as ${you}${access}`);
 }
 
 /** Calls `poll` when the user has entered a token. */
