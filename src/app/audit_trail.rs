@@ -176,12 +176,9 @@ fn rows_of_update(
     }
 
     let mut rows = Vec::new();
-    let deletion = match events.first().map(|first| first.revision) {
-        None => Some("its history has been deleted".to_owned()),
-        Some(Revision(0)) => None,
-        Some(first) => Some(format!("its history before revision {first} has been deleted")),
-    };
-    if let (Some(details), Some(stored)) = (deletion, candidate.admission) {
+    if let Some(stored) = candidate.admission
+        && let Some(details) = describe_deletion(&events)
+    {
         rows.push(AuditRow { stored, update: Some(update), details, is_history_deleted: true });
     }
 
@@ -197,6 +194,15 @@ fn rows_of_update(
         rows.push(AuditRow { stored, update: Some(update), details, is_history_deleted: false });
     }
     rows
+}
+
+/// Says how much of a history is missing. `None` if `events` is all of it.
+fn describe_deletion(events: &[StoredEvent]) -> Option<String> {
+    match events.first().map(|first| first.revision) {
+        None => Some("its history has been deleted".to_owned()),
+        Some(Revision(0)) => None,
+        Some(first) => Some(format!("its history before revision {first} has been deleted")),
+    }
 }
 
 fn is_listed(stored: &StoredEvent, recorded: &Recorded) -> bool {

@@ -1,4 +1,4 @@
-// Says when the page may be out of date. That disables no button, because a request may get through all the same.
+// Says when the page may be out of date. That disables no button, because a request may still succeed.
 
 /** @import { Cluster, Clusters } from './types.js' */
 import { connection } from './api.js';
