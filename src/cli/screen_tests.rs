@@ -15,7 +15,6 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::commands::list;
-use super::output::display::live_screen;
 use super::output::terminal::Layout;
 use crate::codec::decode;
 use crate::domain::availability::{ClusterPoll, PolledNode};
@@ -28,6 +27,7 @@ use crate::ports::StoredEvent;
 use crate::report::NodeStatus;
 use crate::update::History;
 use crate::views::frame::Steps;
+use crate::views::live::LiveFacts;
 use crate::views::plan::PlanView;
 use crate::views::screen::{Form, Screen};
 use crate::views::timeline;
@@ -328,7 +328,8 @@ fn long_words_keep_the_history_a_table() {
 fn the_live_display_has_no_estimate_while_it_is_out_of_date() {
     let running = account(&resize_until("NodeUpdated"), LiveObservations::default(), "esdb-2", &[]);
     for silence in [None, Some("unreadable".to_owned())] {
-        let shown = TERMINAL.screen(&live_screen(&running, silence.clone(), START));
+        let shown =
+            TERMINAL.screen(&running.live_screen(&LiveFacts { silence: silence.clone(), ..LiveFacts::default() }));
         assert_eq!(shown.contains(" left"), silence.is_none(), "{shown}");
     }
 }
@@ -336,11 +337,10 @@ fn the_live_display_has_no_estimate_while_it_is_out_of_date() {
 #[test]
 fn the_pause_of_a_recovery_is_shown_as_recovering() {
     let events = with_pause(resize_until("InstanceStopped"), "apply", "recovery");
-    let mut recovering = account(&events, LiveObservations::default(), "esdb-2", &["esdb-4"]);
-    assert!(recovering.live_headline().contains(": pausing"));
-
-    recovering.set_recovering();
-    assert_eq!(recovering.live_headline(), "Resize of prod to m6i.xlarge: recovering");
+    let account = account(&events, LiveObservations::default(), "esdb-2", &["esdb-4"]);
+    let shown = |is_recovering| account.live_screen(&LiveFacts { is_recovering, ..LiveFacts::default() }).to_string();
+    assert!(shown(false).lines().next().unwrap().contains(": pausing"));
+    assert_eq!(shown(true).lines().next(), Some("Resize of prod to m6i.xlarge: recovering"));
 }
 
 #[test]

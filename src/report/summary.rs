@@ -345,7 +345,7 @@ pub fn summary(
                     dt { "Notices" }
                     dd { ul { @for notice in notices { li { (remedy(&notice)) } } } }
                 }
-                @if let Some(totals) = progress.reclaimed_in_words() {
+                @if let Some(totals) = &progress.reclaimed {
                     dt { "Disk space" }
                     dd { (capitalize(totals)) }
                 }

@@ -552,5 +552,9 @@ async fn after_a_kill_with_a_node_down_the_one_next_command_is_recover() {
 
     sleep(Duration::from_secs(30)).await;
     let status = fixture.status().await;
-    assert_eq!(status.status.next_command(), Some("esdb-rollout apply --recover --cluster prod"), "{status}");
+    assert_eq!(
+        esdb_rollout::views::steps::next_command(&status.status.steps),
+        Some("esdb-rollout apply --recover --cluster prod"),
+        "{status}"
+    );
 }

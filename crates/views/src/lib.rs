@@ -37,7 +37,7 @@ pub use self::observed::{absence, members};
 pub use self::recorded::{
     current_node, drift, old_streams, operator_actions, origins, task_failure, unfinished, update_state, why,
 };
-pub use self::render::status::frame;
+pub use self::render::status::{frame, live};
 pub use self::render::{article, inventory, plan, timeline};
 pub use self::summary::{node_condition, progress, worker_gaps};
 pub use self::text::{attribution, columns, gate, operation, plain, quoted, screen, short_seconds};

@@ -308,7 +308,7 @@ fn state(update: &Progress, form: Form) -> String {
             parts.push("rolling back".to_owned());
         }
     }
-    if form == Form::Short && update.has_used_a_fallback() {
+    if form == Form::Short && update.has_used_a_fallback {
         parts.push("fallback".to_owned());
     }
     if !update.warnings.is_empty() {
@@ -344,22 +344,18 @@ pub(crate) fn screen(accounts: &[UpdateStatus], form: Form, now: Timestamp) -> S
 
 /// An update's lines below the table: its start time, its task's failure, its alerts, and the next steps.
 fn attention_lines(account: &UpdateStatus, form: Form) -> Vec<Text> {
-    let problem = account.problem();
     let mut lines = Vec::new();
     if account.progress.state() == UpdateState::Scheduled
         && let Some(why) = &account.progress.waiting
     {
         lines.push(why.text());
     }
-    if problem.is_some()
+    if account.problem().is_some()
         && let Some(failure) = &account.progress.task_failure
     {
         lines.push(Text::from(failure.message.as_str()));
     }
-    match account.requested_gate() {
-        Some(gate) if form == Form::Short => lines.push(gate.into()),
-        Some(_) | None => lines.extend(account.status.alert_lines(problem)),
-    }
+    lines.extend(account.problem_lines(form));
     let steps = as_typed(account).step_lines();
     lines.extend(steps.into_iter().map(Text::from));
     lines

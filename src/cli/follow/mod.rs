@@ -33,11 +33,11 @@ use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, Reason, Wait};
 use crate::lease::HEARTBEAT_EVERY;
 use crate::lifecycle::limits::TAKE_OVER_QUIET;
-use crate::lifecycle::state::Holder;
-use crate::lifecycle::state::Verdict;
+use crate::lifecycle::state::{Holder, Verdict};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::status::{Intervals, Predecessor, StatusReader, read_without_leader};
 use crate::store::tracked::Tracked;
+use crate::views::live::LiveFacts;
 use crate::views::plain;
 use crate::views::screen::Screen;
 use crate::views::timeline::log_line;
@@ -179,23 +179,25 @@ impl LiveStatus {
         if self.is_standby {
             account.progress.waiting.take_if(|why| why.code == NO_WORKER);
         }
-        if let Some(holder) = &view.history.state().holder
-            && view.waits.contains(&Wait::Quiet)
-        {
-            account.set_continues_in(TAKE_OVER_QUIET.saturating_sub(clock.now().since(holder.seen)));
-        }
-        if view.waits.contains(&Wait::Node(Reason::Recovering)) {
-            account.set_recovering();
-        }
 
-        let outage_line = silence.map(|silence| silence_line(tracked, silence, clock.wall()));
+        let continues_in = match &view.history.state().holder {
+            Some(holder) if view.waits.contains(&Wait::Quiet) => {
+                TAKE_OVER_QUIET.saturating_sub(clock.now().since(holder.seen))
+            }
+            Some(_) | None => Duration::ZERO,
+        };
+        let live = LiveFacts {
+            silence: silence.map(|silence| silence_line(tracked, silence, clock.wall())),
+            continues_in,
+            is_recovering: view.waits.contains(&Wait::Node(Reason::Recovering)),
+        };
         if let Some(reminder) = &mut self.reminder
             && reminder.is_due(tracked.history.next_revision(), clock.now())
         {
-            note_screen(&Screen::of_lines([reminder::line(&account, outage_line.as_deref())]));
+            note_screen(&Screen::of_lines([reminder::line(&account, live.silence.as_deref())]));
         }
         let waits = self.waits.as_ref().map(|waits| waits.borrow().clone()).unwrap_or_default();
-        display.draw_status(&account, outage_line, &waits, clock.wall());
+        display.draw_status(&account, &live, &waits);
         account
     }
 

@@ -10,12 +10,11 @@ use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, note_screen, print_screen};
 use crate::cli::output::status::as_typed;
 use crate::cli::output::{console, terminal};
-use crate::domain::reason::OUTAGE;
 use crate::store::tracked::Tracked;
-use crate::views::notice::{Notice, Severity};
+use crate::views::live::LiveFacts;
 use crate::views::screen::{Screen, Text};
+use crate::views::short_seconds;
 use crate::views::trouble::UpdateStatus;
-use crate::views::{short_seconds, steps};
 
 #[derive(Clone, Copy)]
 pub(crate) enum UpdateDisplay {
@@ -44,9 +43,9 @@ impl UpdateDisplay {
     }
 
     /// Draws the status, and below it what this process `waits` for.
-    pub fn draw_status(self, account: &UpdateStatus, silence: Option<String>, waits: &[String], now: jiff::Timestamp) {
+    pub fn draw_status(self, account: &UpdateStatus, live: &LiveFacts, waits: &[String]) {
         if let Self::Live = self {
-            let mut screen = live_screen(&as_typed(account), silence, now);
+            let mut screen = as_typed(account).live_screen(live);
             screen.push_all(waits.iter().map(String::as_str));
             console::draw_live(terminal::fit_screen(&screen, &std::io::stderr()));
         }
@@ -92,61 +91,4 @@ pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Time
         }
         Some(_) | None => line,
     }
-}
-
-/// The table of nodes, then any `silence`, the current step or problem, and the notices.
-pub(crate) fn live_screen(account: &UpdateStatus, silence: Option<String>, now: jiff::Timestamp) -> Screen {
-    let mut shown = account.clone();
-    let mut details = Vec::new();
-    if let Some(silence) = silence {
-        shown.progress.seconds_left = None;
-        details.push(Text::from(silence));
-    }
-    if let Some(failure) = &account.progress.task_failure {
-        details.push(Text::from(failure.message.clone()));
-    }
-    details.extend(step_or_problem(account));
-
-    for notice in account.status.notices.iter().filter(is_shown_live) {
-        let is_covered_by_problem = account.problem().is_some() && notice.severity == Severity::Alert;
-        if !is_covered_by_problem {
-            details.push(Text::from(notice.advice(now)));
-        }
-    }
-    details.extend(account.progress.writes_warning.iter().map(|warning| Text::from(format!("WARNING: {warning}"))));
-
-    let mut screen = shown.live_table();
-    screen.push_all(details);
-    screen
-}
-
-/// The lines about the update's problem, or else about what it waits for.
-fn step_or_problem(account: &UpdateStatus) -> Vec<Text> {
-    let UpdateStatus { progress, status, .. } = account;
-    if let Some(problem) = account.problem() {
-        let Some(gate) = account.requested_gate() else { return status.attention_lines(Some(problem)) };
-        let mut lines = vec![Text::from(gate.to_owned())];
-        lines.extend(steps::lines(&status.steps).into_iter().map(Text::from));
-        return lines;
-    }
-
-    let Some(why) = &progress.waiting else { return Vec::new() };
-    if why.quotes_a_pause() {
-        let mut lines = vec![why.text()];
-        if let Some(remedy) = &why.remedy {
-            lines.push(Text::from(remedy.clone()));
-        }
-        lines
-    } else if !progress.is_wait_routine() {
-        vec![Text::from(why.progress())]
-    } else if let Some(what_follows) = account.after_other_type() {
-        vec![Text::from(what_follows)]
-    } else {
-        vec![why.text()]
-    }
-}
-
-/// Whether a notice is shown while the update runs. The other informational ones can wait for the final status.
-fn is_shown_live(notice: &&Notice) -> bool {
-    notice.severity != Severity::Info || notice.code == OUTAGE || notice.code.starts_with("canary")
 }

@@ -5,13 +5,13 @@ use std::time::Duration;
 use esdb_rollout_rig::{Rig, quick_world, request};
 
 use super::{TERMINAL, status};
-use crate::cli::output::display::live_screen;
 use crate::codec::decode;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::event::{OnFailure, UpdateRequested};
 use crate::sim::model::Fault;
 use crate::update::History;
+use crate::views::live::LiveFacts;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
 
 struct Frame {
@@ -39,7 +39,7 @@ async fn frames(request: UpdateRequested, failed_starts: u32, last: &str) -> Vec
         let history: History = events[..length].iter().map(|event| decode(event, Moment::default())).collect();
         let now = history.state().last_at.unwrap();
         let account = UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), now);
-        let text = TERMINAL.screen(&live_screen(&account, None, now));
+        let text = TERMINAL.screen(&account.live_screen(&LiveFacts::default()));
         Frame { event: events[length - 1].event_type.clone(), account, text }
     };
     (1..=events.len()).map(frame).collect()

@@ -1,7 +1,8 @@
 //! `apply` beside a member that stays down.
 
 use super::*;
-use esdb_rollout::views::screen::Screen;
+use esdb_rollout::views::live::LiveFacts;
+use esdb_rollout::views::steps::next_command;
 
 impl Fixture {
     /// A resize whose `apply` was killed while a voter could start with neither its new nor its previous type.
@@ -148,7 +149,7 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     world.with(|w| w.stop_instances(&follower)).unwrap();
     fixture.rig.append(RollbackRequested { by: None, why: None }.into(), 1).await;
     let pending = fixture.later_status().await;
-    assert_eq!(pending.status.next_command(), Some(&*format!("esdb-rollout apply --update {update}")));
+    assert_eq!(next_command(&pending.status.steps), Some(&*format!("esdb-rollout apply --update {update}")));
 
     // The advised `apply` finds the stopped voter, and pauses.
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::NodeNotRunning));
@@ -160,14 +161,14 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
 
     // The status and the live view each report the voter once.
     assert_eq!(shown.to_string().matches("is DOWN").count(), 1, "{shown}");
-    let live = Screen::of_lines(shown.status.attention_lines(shown.problem())).to_string();
+    let live = shown.live_screen(&LiveFacts::default()).to_string();
     assert_eq!(live.matches("is DOWN").count(), 1, "{live}");
     assert_eq!(live.matches("start-instances").count(), 1, "{live}");
 
     // After the advised resumption, the advice is to start the voter.
     fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;
     let shown = fixture.later_status().await;
-    assert!(shown.status.next_command().unwrap().starts_with("aws ec2 start-instances"), "{shown}");
+    assert!(next_command(&shown.status.steps).unwrap().starts_with("aws ec2 start-instances"), "{shown}");
 
     world.with(|w| w.start_instances(&follower)).unwrap();
     sleep(Duration::from_secs(400)).await;
@@ -192,7 +193,7 @@ async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_it
     assert_eq!(process.result().await, Ok(Exit::Interrupted));
 
     let shown = fixture.later_status().await;
-    assert_eq!(shown.status.next_command(), Some("esdb-rollout apply --recover --cluster prod"), "{shown}");
+    assert_eq!(next_command(&shown.status.steps), Some("esdb-rollout apply --recover --cluster prod"), "{shown}");
 }
 
 #[cfg(feature = "esdb")]

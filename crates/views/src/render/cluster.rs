@@ -19,17 +19,19 @@ impl fmt::Display for Status {
 impl Status {
     /// The headline, the notices about the cluster and its queued requests, and the steps.
     pub fn screen(&self) -> Screen {
-        let mut screen = Screen::of_lines(self.headline.clone());
-        screen.push_all(self.problem_lines());
-        screen.push_all(steps::lines(&self.steps));
-        screen
+        self.screen_around(Screen::default())
     }
 
     /// The same with a table of the members.
     pub fn screen_with_members(&self) -> Screen {
+        self.screen_around(self.table())
+    }
+
+    fn screen_around(&self, table: Screen) -> Screen {
+        let is_shown = |notice: &&Notice| outlasts_its_update(&notice.code) || notice.code == reason::REQUEST_QUEUED;
         let mut screen = Screen::of_lines(self.headline.clone());
-        screen.push_all(self.problem_lines());
-        screen.append(self.table());
+        screen.push_all(self.notice_lines(self.notices.iter().filter(is_shown)));
+        screen.append(table);
         screen.push_all(steps::lines(&self.steps));
         screen
     }
@@ -41,28 +43,6 @@ impl Status {
         }
         let rows = self.members.iter().map(|m| vec![m.name.to_string(), m.address.to_string(), m.summary(self.at)]);
         Screen::of_table(&["NODE", "ADDRESS", "NOW"], rows)
-    }
-
-    fn problem_lines(&self) -> Vec<Text> {
-        self.notice_lines(
-            self.notices.iter().filter(|n| outlasts_its_update(&n.code) || n.code == reason::REQUEST_QUEUED),
-        )
-    }
-
-    /// One line for each alert about the cluster, for the update's `problem`, and for each step.
-    pub fn attention_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
-        let mut lines = self.alert_lines(problem);
-        lines.extend(steps::lines(&self.steps).into_iter().map(Text::from));
-        lines
-    }
-
-    /// The same without the steps.
-    pub fn alert_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
-        let alerts = self.alerts().filter(|alert| is_of_the_cluster(&alert.code));
-        let own_problem = problem.filter(|problem| !is_of_the_cluster(&problem.code));
-        let mut lines = self.notice_lines(alerts);
-        lines.extend(own_problem.map(|problem| self.own_problem_line(problem)));
-        lines
     }
 
     pub(crate) fn notice_lines<'a>(&self, notices: impl Iterator<Item = &'a Notice>) -> Vec<Text> {

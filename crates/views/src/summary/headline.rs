@@ -16,18 +16,6 @@ use crate::text::operation::{change_noun, preposition, short_target};
 use crate::text::{plain, short_seconds};
 
 impl Progress {
-    /// The state, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
-    pub(crate) fn status_text(&self, state: &str, reversible: bool) -> String {
-        let mut text = state.to_owned();
-        if self.has_started() && state != UpdateState::Scheduled.word() {
-            text.push_str(&format!(" after {}", short_seconds(self.seconds)));
-        }
-        if !self.nodes.is_empty() {
-            text.push_str(&format!(", {}", self.node_counts(reversible)));
-        }
-        text + &self.other_types_text()
-    }
-
     /// A clause such as `, 1 left as m6a.xlarge` for each fallback type that a node got.
     pub(crate) fn other_types_text(&self) -> String {
         let verb = if self.is_unfinished() { "running" } else { "left" };
@@ -52,14 +40,15 @@ impl Progress {
         if let Some(initial) = text.get_mut(..1) {
             initial.make_ascii_uppercase();
         }
-        if self.cancelling && self.has_started() {
+        if self.is_being_cancelled() {
             text.push_str(", cancelling");
         }
         plain(&text)
     }
 
     /// The node counts by result, such as `2 of 4 nodes updated, 1 skipped`.
-    pub(crate) fn node_counts(&self, reversible: bool) -> String {
+    pub(crate) fn node_counts(&self) -> String {
+        let reversible = self.operation().is_none_or(Operation::is_reversible);
         let nodes_with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
         let changed_externally = self.nodes.iter().filter(|node| node.is_changed_externally()).count();
         let rolled_back = nodes_with(NodeResult::RolledBack) - changed_externally;
@@ -124,9 +113,14 @@ impl Progress {
             return self.headline_with(self.rollback_status(rollback));
         }
 
-        let status = self.status_text(self.state_word(), self.operation().is_none_or(Operation::is_reversible));
-        let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
-        self.headline_with(status + &self.time_left()) + cancelling
+        let mut status = self.state_word().to_owned();
+        if self.has_started() && self.state != UpdateState::Scheduled {
+            status += &format!(" after {}", short_seconds(self.seconds));
+        }
+        if !self.nodes.is_empty() {
+            status += &format!(", {}", self.node_counts());
+        }
+        self.headline_with(status + &self.other_types_text() + &self.time_left())
     }
 
     fn rollback_status(&self, rollback: &Rollback) -> String {

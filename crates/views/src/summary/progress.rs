@@ -213,8 +213,9 @@ pub struct Progress {
     /// The last recorded server version of each member. Empty before the plan.
     #[serde(skip_serializing_if = "ServerVersions::is_empty")]
     pub(crate) server_versions: ServerVersions,
+    /// The disk space that a scavenge has reclaimed so far, in words, for the cluster and for each node.
     #[serde(skip)]
-    pub(super) reclaimed: Option<String>,
+    pub reclaimed: Option<String>,
     #[serde(skip)]
     pub(crate) possibly_changed: Vec<NodeName>,
     /// Whether a rollback request is cancelling the update, because its operation cannot be undone.
@@ -227,8 +228,9 @@ pub struct Progress {
     /// The conditions in which nodes were left, as people read them.
     #[serde(skip)]
     pub(super) conditions: BTreeMap<NodeName, String>,
+    /// Whether an updated node has got a fallback type.
     #[serde(skip)]
-    pub(super) has_used_a_fallback: bool,
+    pub has_used_a_fallback: bool,
 }
 
 impl Progress {
@@ -426,7 +428,7 @@ server version: unknown, when the update ended
             let mut progress = HistoryBuilder::completed().progress();
             (progress.nodes[3].result, progress.nodes[3].instance_type) =
                 (NodeResult::RolledBack, instance_type.into());
-            assert_eq!(progress.node_counts(true), format!("1 of 4 nodes updated{expected}, 2 skipped"));
+            assert_eq!(progress.node_counts(), format!("1 of 4 nodes updated{expected}, 2 skipped"));
         }
     }
 

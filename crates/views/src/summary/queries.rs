@@ -15,11 +15,6 @@ impl Progress {
         self.spec.as_ref().map(|spec| &spec.operation)
     }
 
-    /// The disk space that a scavenge has reclaimed so far, for the cluster and for each node.
-    pub fn reclaimed_in_words(&self) -> Option<&str> {
-        self.reclaimed.as_deref()
-    }
-
     pub fn state(&self) -> UpdateState {
         self.state
     }
@@ -43,11 +38,6 @@ impl Progress {
     /// Whether it has a rollback that has not ended, even if that is paused.
     pub fn is_rolling_back(&self) -> bool {
         self.is_unfinished() && self.rollback.is_some()
-    }
-
-    /// Whether an updated node has got a fallback type.
-    pub fn has_used_a_fallback(&self) -> bool {
-        self.has_used_a_fallback
     }
 
     /// The nodes as people read them: each phase is in words, and a rollback's types are in its own direction.
@@ -101,8 +91,9 @@ impl Progress {
         nodes_left(self, state).len()
     }
 
+    /// Whether a cancellation is under way. That of a request without a worker takes effect at once.
     pub(crate) fn is_being_cancelled(&self) -> bool {
-        self.cancelling || self.rollback_cancels
+        (self.cancelling || self.rollback_cancels) && self.state != UpdateState::Cancelled
     }
 }
 

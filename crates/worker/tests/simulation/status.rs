@@ -129,7 +129,7 @@ impl StatusCheck {
             account = %json!(account),
             full = %account.frame(Form::Full, Steps::Shown),
             frame = %account.frame(Form::Short, Steps::Shown),
-            live = %account.live_table(),
+            live = %account.live_screen(&Default::default()),
         );
 
         let mut untrue = untrue_of_members(checker, w, &account).or_else(|| untrue_of_quorum(checker, w, &account));

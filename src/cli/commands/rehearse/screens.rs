@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
-use crate::cli::output::display::{live_screen, silence_line};
+use crate::cli::output::display::silence_line;
 use crate::exit::Exit;
 use crate::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
 use crate::rehearsal::{Options, Reading, Report, SimOptions, Stage, Writes, first_answer_timeout};
 use crate::store::status::StatusReader;
 use crate::update::Update;
 use crate::views::frame::Steps;
+use crate::views::live::LiveFacts;
 use crate::views::screen::{Form, Screen};
 use crate::views::trouble::UpdateStatus;
 
@@ -69,7 +70,8 @@ pub(super) fn kill_message(update: &Update) -> String {
 pub(super) fn live(Reading { tracked, outage, writes, at }: Reading<'_>) -> Screen {
     let status = StatusReader::default().status_at(tracked, None, at);
     let silence = (outage >= MIN_OUTAGE).then(|| silence_line(tracked, outage, at));
-    let mut screen = live_screen(&status.without_remedies(tracked.history.update()), silence, at);
+    let live = LiveFacts { silence, ..LiveFacts::default() };
+    let mut screen = status.without_remedies(tracked.history.update()).live_screen(&live);
     screen.push(format!("writes: {} acknowledged; {}", writes.acknowledged, longest_wait(writes.longest_gap)));
     screen
 }

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use clap::Args;
 
 use super::advice::Advice;
-use super::{await_effect, headline, offer_help, print_revision, send};
+use super::{await_effect, offer_help, print_revision, send};
 use crate::app::append::append_command;
 use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
@@ -212,7 +212,7 @@ pub(crate) async fn carry_out(
 /// The error of a rollback without an id that would only cancel an update, which may be somebody else's.
 fn refuse_to_cancel(resolved: &Resolved, clock: &dyn Clock) -> Failure {
     let id = resolved.subject.update;
-    let subject = plain(&headline::subject(&resolved.subject, clock));
+    let subject = plain(&resolved.subject.progress(clock).subject());
     let mut remedy = format!("to cancel it: esdb-rollout cancel {id}");
     if let Some(resize) = resolved.undoable_resize() {
         let target = resize.state().rollback_target();

@@ -7,16 +7,11 @@ use crate::ports::Clock;
 use crate::store::tracked::Tracked;
 use crate::views::screen::{Form, Screen, Text};
 
-/// An update's request in words, such as `resize of prod to m6i.xlarge`.
-pub(crate) fn subject(tracked: &Tracked, clock: &dyn Clock) -> String {
-    tracked.progress(clock).subject()
-}
-
 /// Prints what `command` does to the update, unless stdout is a pipe.
 pub(super) fn show(tracked: &Tracked, command: &Event, clock: &dyn Clock) {
     if form() == Form::Short {
         let state = effect(tracked, command);
-        let line = format!("{state}: {}{} (", subject(tracked, clock), remaining_work(tracked, clock));
+        let line = format!("{state}: {}{} (", tracked.progress(clock).subject(), remaining_work(tracked, clock));
         note_screen(&Screen::of_lines([Text::from(line).then(Text::id(tracked.update)).then(")")]));
     }
 }

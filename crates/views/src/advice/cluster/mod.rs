@@ -117,11 +117,6 @@ impl Status {
         self.notices.iter().filter(is_outage).find(|notice| notice.node.as_ref() == Some(node))
     }
 
-    /// The one command to run next.
-    pub fn next_command(&self) -> Option<&str> {
-        steps::next_command(&self.steps)
-    }
-
     /// The cluster's health in a few words, with its most urgent problem. `None` if its nodes were not polled.
     pub fn brief(&self) -> Option<String> {
         self.headline.as_ref()?;

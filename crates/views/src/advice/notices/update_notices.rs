@@ -51,7 +51,7 @@ fn of_overview(overview: &Progress) -> Vec<Notice> {
         let message = format!("Auto Scaling group {group} is suspended until the update ends");
         notices.push(info(Code::GROUP_SUSPENDED, message));
     }
-    if let Some(totals) = overview.reclaimed_in_words() {
+    if let Some(totals) = &overview.reclaimed {
         notices.push(info(Code::SPACE_RECLAIMED, format!("disk space: {totals}")));
     }
     notices

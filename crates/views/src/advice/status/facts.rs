@@ -1,6 +1,4 @@
-//! What only the screens need beyond the status: from the history, and from the process that shows them.
-
-use std::time::Duration;
+//! What only the screens need beyond the status.
 
 use jiff::Timestamp;
 
@@ -54,12 +52,4 @@ fn upcoming_gates(history: &History) -> Vec<Gate> {
     };
     let requested = state.request.iter().flat_map(|request| request.gates.iter().flatten());
     requested.copied().filter(|gate| *gate == Gate::EachNode || !was_reached(*gate)).collect()
-}
-
-/// What the process that shows the display knows beyond the stream.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct LiveFacts {
-    /// The rest of the wait after a takeover by this process.
-    pub continues_in: Option<Duration>,
-    pub is_recovering: bool,
 }

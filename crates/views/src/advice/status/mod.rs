@@ -7,7 +7,7 @@ mod without_remedies;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use self::facts::{LiveFacts, ShortFacts};
+use self::facts::ShortFacts;
 use crate::advice::cluster::Status;
 use crate::advice::failure::{FailureSummary, is_settled};
 use crate::advice::notices::notice::{Notice, Severity};
@@ -83,8 +83,6 @@ pub struct UpdateStatus {
     pub(crate) worker_gaps: Vec<WorkerGap>,
     #[serde(skip)]
     pub(crate) short: ShortFacts,
-    #[serde(skip)]
-    pub(crate) live: LiveFacts,
 }
 
 /// The waits that also last while another voter is down, so that their own reason would blame a healthy node.
@@ -155,7 +153,6 @@ impl UpdateStatus {
             if_killed: situation.if_killed(&status.steps),
             is_at_a_requested_gate: state.requested_approval().is_some() && !is_paused_externally,
             short: ShortFacts::of(progress.update, history),
-            live: LiveFacts::default(),
             progress,
             status,
             absences,

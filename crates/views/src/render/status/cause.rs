@@ -67,6 +67,19 @@ impl UpdateStatus {
         })
     }
 
+    /// One line for each alert about the cluster and for the update's own problem, for an output without the frame.
+    pub fn problem_lines(&self, form: Form) -> Vec<Text> {
+        if form == Form::Short
+            && let Some(gate) = self.requested_gate()
+        {
+            return vec![gate.into()];
+        }
+
+        let mut lines = self.status.notice_lines(self.status.alerts().filter(|alert| is_of_the_cluster(&alert.code)));
+        lines.extend(self.own_problem().map(|problem| self.status.own_problem_line(problem)));
+        lines
+    }
+
     /// The approval that the request asked for, if nothing else needs attention. A terminal gets no code for it.
     pub fn requested_gate(&self) -> Option<&str> {
         let problem = self.problem().filter(|problem| problem.code == reason::APPROVAL_AWAITED)?;

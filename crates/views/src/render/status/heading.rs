@@ -47,7 +47,7 @@ impl UpdateStatus {
             line.push_str(&format!(", after {}", short_seconds(progress.seconds)));
         } else if progress.is_rolling_back() {
             line.push_str(", rolling back");
-        } else if progress.is_being_cancelled() && progress.state() != UpdateState::Cancelled {
+        } else if progress.is_being_cancelled() {
             line.push_str(", cancelling");
         }
 

@@ -1,67 +1,88 @@
-//! The part of the live display that stays in place. What varies in length goes below it, so that the table never moves.
+//! The live display. What varies in length goes below the table, so that the table never moves.
 
 use std::time::Duration;
 
 use super::nodes::Columns;
+use crate::advice::notices::notice::Severity;
 use crate::advice::status::UpdateStatus;
+use crate::advice::steps;
+use crate::domain::reason::OUTAGE;
 use crate::domain::words::count;
-use crate::event::Operation;
 use crate::recorded::update_state::UpdateState;
-use crate::text::screen::Screen;
+use crate::text::screen::{Form, Screen, Text};
 use crate::text::short_seconds;
 
+/// What the process that shows the display knows beyond the stream.
+#[derive(Default)]
+pub struct LiveFacts {
+    /// Says that the event store cannot be read.
+    pub silence: Option<String>,
+    /// The rest of the wait after a takeover by this process.
+    pub continues_in: Duration,
+    /// Whether this process has paused the update only to bring its node back.
+    pub is_recovering: bool,
+}
+
 impl UpdateStatus {
-    /// Records how long this process still waits after its takeover.
-    pub fn set_continues_in(&mut self, left: Duration) {
-        self.live.continues_in = Some(left);
-    }
-
-    /// Records that this process has paused the update only to bring its node back.
-    pub fn set_recovering(&mut self) {
-        self.live.is_recovering = true;
-    }
-
-    /// The headline, the progress, the nodes and the leader.
-    pub fn live_table(&self) -> Screen {
-        let mut screen = Screen::of_lines([self.live_headline()]);
-        screen.push_all(self.progress_line());
+    /// The headline, the progress, the nodes and the leader, then the current step or problem, and the notices.
+    pub fn live_screen(&self, live: &LiveFacts) -> Screen {
+        let progress = &self.progress;
+        let mut screen = Screen::of_lines([self.live_headline(live)]);
+        screen.push_all(self.progress_line(live));
         screen.push_all(self.node_lines_with(Columns::Steady));
         screen.push_all(self.leader_line());
+
+        screen.push_all(live.silence.as_deref());
+        screen.push_all(progress.task_failure.as_ref().map(|failure| failure.message.as_str()));
+        if self.problem().is_some() {
+            screen.push_all(self.problem_lines(Form::Short));
+            screen.push_all(steps::lines(&self.status.steps));
+        } else {
+            screen.push_all(self.wait_lines());
+        }
+
+        for notice in &self.status.notices {
+            let is_shown = match notice.severity {
+                Severity::Alert => self.problem().is_none(),
+                Severity::Warning => true,
+                // The others can wait for the final status.
+                Severity::Info => notice.code == OUTAGE || notice.code.starts_with("canary"),
+            };
+            if is_shown {
+                screen.push(notice.advice(self.status.at));
+            }
+        }
+        screen.push_all(progress.writes_warning.as_ref().map(|warning| format!("WARNING: {warning}")));
         screen
     }
 
-    /// The first line of the live display.
-    pub fn live_headline(&self) -> String {
+    fn live_headline(&self, live: &LiveFacts) -> String {
         let progress = &self.progress;
-        let state = if self.live.is_recovering && progress.is_pausing() {
+        let state = if live.is_recovering && progress.is_pausing() {
             "recovering".to_owned()
-        } else if let Some(left) = self.live.continues_in
-            && !left.is_zero()
-            && progress.state() == UpdateState::Running
-        {
-            format!("continues in {} s", left.as_secs_f64().ceil())
+        } else if !live.continues_in.is_zero() && progress.state() == UpdateState::Running {
+            format!("continues in {} s", live.continues_in.as_secs_f64().ceil())
         } else {
             self.heading_word().to_owned()
         };
+        progress.headline_with(state) + if progress.is_rolling_back() { ", rolling back" } else { "" }
+    }
 
-        let headline = progress.headline_with(state);
-        if progress.is_rolling_back() {
-            headline + ", rolling back"
-        } else if progress.is_being_cancelled() && !progress.cancelling {
-            headline + ", cancelling"
+    fn wait_lines(&self) -> Vec<Text> {
+        let Some(why) = &self.progress.waiting else { return Vec::new() };
+        if why.quotes_a_pause() {
+            [why.text()].into_iter().chain(why.remedy.clone().map(Text::from)).collect()
+        } else if !self.progress.is_wait_routine() {
+            vec![why.progress().into()]
+        } else if let Some(other) = &self.progress.other_type {
+            vec![other.what_follows().into()]
         } else {
-            headline
+            vec![why.text()]
         }
     }
 
-    /// What follows a node's return with another type, if the update does not wait for anything else.
-    pub fn after_other_type(&self) -> Option<String> {
-        let other = self.progress.other_type.as_ref()?;
-        self.progress.is_wait_routine().then(|| other.what_follows())
-    }
-
     /// How far the update is, or why its current node gets another type.
-    fn progress_line(&self) -> Option<String> {
+    fn progress_line(&self, live: &LiveFacts) -> Option<String> {
         let progress = &self.progress;
         let counts = self.counts()?;
         if let Some(other) = &progress.other_type {
@@ -69,7 +90,8 @@ impl UpdateStatus {
         }
 
         let other_types = if progress.rollback.is_none() { progress.other_types_text() } else { String::new() };
-        Some(format!("{counts}{other_types} after {}{}", short_seconds(progress.seconds), progress.time_left()))
+        let time_left = if live.silence.is_none() { progress.time_left() } else { String::new() };
+        Some(format!("{counts}{other_types} after {}{time_left}", short_seconds(progress.seconds)))
     }
 
     /// How many nodes are done. `None` before the plan.
@@ -81,7 +103,7 @@ impl UpdateStatus {
 
         Some(match &progress.rollback {
             Some(rollback) => format!("{} of {} rolled back", rollback.done, count(rollback.of, "node")),
-            None => progress.node_counts(progress.operation().is_none_or(Operation::is_reversible)),
+            None => progress.node_counts(),
         })
     }
 

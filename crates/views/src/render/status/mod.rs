@@ -3,7 +3,7 @@
 mod cause;
 pub mod frame;
 mod heading;
-mod live;
+pub mod live;
 mod next;
 mod nodes;
 mod notes;

@@ -5,7 +5,6 @@ use super::{Accepted, Control, Outcome, Question, Silence, preview, risk};
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::cli::commands::steer::follow_up::{RetryStage, carry_out, describe, resolve, start_without_waiting};
-use crate::cli::commands::steer::headline;
 use crate::cli::named::Selection;
 use crate::cli::output::print::{note, note_screen};
 use crate::domain::ids::UpdateId;
@@ -93,7 +92,7 @@ impl Control<'_> {
 
         let id = resolved.subject.update;
         let (action, remedy) = if resolved.resolution.only_cancels {
-            let subject = plain(&headline::subject(&resolved.subject, self.clock));
+            let subject = plain(&resolved.subject.progress(self.clock).subject());
             ("Cancel it".to_owned(), format!("to cancel the {subject}: esdb-rollout cancel {id}"))
         } else {
             let options = if selection.has_id() { "--yes".to_owned() } else { format!("{id} --yes") };

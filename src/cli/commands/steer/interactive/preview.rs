@@ -9,7 +9,6 @@ use crate::app::kept_nodes::forecast;
 use crate::app::validation::KnownCommands;
 use crate::app::waiting_requests::queued_notices;
 use crate::cli::commands::steer::follow_up::{RetryStage, describe, start_without_waiting};
-use crate::cli::commands::steer::headline::subject;
 use crate::cli::output::print::{note, note_screen};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
@@ -160,7 +159,7 @@ pub(super) fn mention(tracked: &Tracked, clock: &dyn Clock) -> Text {
         Some(at) if tracked.state().end.is_some() => format!(" {}", ago(at, clock.wall())),
         _ => String::new(),
     };
-    let what = format!(" {}, {}{when} (", subject(tracked, clock), progress.state_with_rollback());
+    let what = format!(" {}, {}{when} (", progress.subject(), progress.state_with_rollback());
     owner.then(what).then(Text::id(tracked.update)).then(")")
 }
 
