@@ -23,12 +23,14 @@ use crate::cli::queries::heard::scheduled_events;
 use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
+use crate::domain::reason::EARLIER_DATA_LOSS;
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::reads::read_recent_admissions;
 use crate::store::status::{Intervals, SEARCHED_FOR_A_RETRY, StatusReader, is_denied_in_time};
 use crate::store::tracked::{Tracked, concurrently, read_many};
+use crate::views::notice::{Notice, Severity};
 use crate::views::progress::Progress;
 use crate::views::screen::{Form, Screen, Text, ago};
 use crate::views::trouble::UpdateStatus;
@@ -332,7 +334,7 @@ pub(crate) fn screen(accounts: &[UpdateStatus], form: Form, now: Timestamp) -> S
     };
 
     for account in accounts {
-        for (n, line) in attention_lines(account, form).into_iter().enumerate() {
+        for (n, line) in attention_lines(account, form, now).into_iter().enumerate() {
             // A pipe gets the id on every line, for `grep`.
             let label =
                 if n > 0 && form == Form::Short { "  ".into() } else { Text::id(account.progress.update).then(": ") };
@@ -342,8 +344,9 @@ pub(crate) fn screen(accounts: &[UpdateStatus], form: Form, now: Timestamp) -> S
     screen
 }
 
-/// An update's lines below the table: its start time, its task's failure, its alerts, and the next steps.
-fn attention_lines(account: &UpdateStatus, form: Form) -> Vec<Text> {
+/// An update's lines below the table: its start time, its task's failure, its alerts, any unreviewed data loss, and
+/// the next steps.
+fn attention_lines(account: &UpdateStatus, form: Form, now: Timestamp) -> Vec<Text> {
     let mut lines = Vec::new();
     if account.progress.state() == UpdateState::Scheduled
         && let Some(why) = &account.progress.waiting
@@ -356,6 +359,8 @@ fn attention_lines(account: &UpdateStatus, form: Form) -> Vec<Text> {
         lines.push(Text::from(failure.message.as_str()));
     }
     lines.extend(account.problem_lines(form));
+    let is_a_loss = |notice: &&Notice| notice.code == EARLIER_DATA_LOSS && notice.severity != Severity::Alert;
+    lines.extend(account.status.notices.iter().filter(is_a_loss).map(|loss| loss.advice(now).into()));
     let steps = as_typed(account).step_lines();
     lines.extend(steps.into_iter().map(Text::from));
     lines

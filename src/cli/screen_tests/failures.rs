@@ -6,8 +6,10 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::{START, TERMINAL, account, events_in, history, recorded, sold_out, status_screen, until};
+use crate::cli::commands::list;
 use crate::domain::ids::UpdateId;
 use crate::report;
+use crate::views::screen::Form;
 use crate::views::trouble::{LaterUpdates, LiveObservations, UpdateStatus};
 
 const RELEASES: [&str; 9] =
@@ -194,6 +196,9 @@ fn a_data_loss_outlasts_a_retry_that_has_skipped_its_node() {
     let text = account.to_string();
     assert!(text.contains("LOST ITS DATA") && text.contains("find out why the data volume"), "{text}");
     assert!(!text.contains("esdb-rollout retry"), "{text}");
+
+    let listed = list::screen(&[account], Form::Short, START).to_string();
+    assert!(listed.contains("LOST ITS DATA") && listed.contains("--waive earlierDataLoss"), "{listed}");
 }
 
 #[test]

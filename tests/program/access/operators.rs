@@ -86,6 +86,11 @@ fn a_request_without_a_worker_has_steps_for_a_script_and_for_a_reader() {
 
         let for_a_reader = shell(&fixture, &format!("{AS_APP} {status}"), 0, &["Next: ask an operator"]);
         assert!(!for_a_reader.contains("esdb-rollout cancel"), "{for_a_reader}");
+        if options.is_empty() {
+            let without_an_id =
+                shell(&fixture, &format!("{AS_APP} esdb-rollout status"), 0, &["Next: ask an operator"]);
+            assert!(!without_an_id.contains("esdb-rollout cancel"), "{without_an_id}");
+        }
         shell(&fixture, &format!("esdb-rollout cancel {update}"), 0, &[]);
     }
 }

@@ -24,7 +24,9 @@ impl UpdateStatus {
                 screen.push_all(self.if_killed.clone());
             }
         }
-        screen.push_all(self.withdrawal().map(|command| format!("Or: to withdraw it: {command}")));
+        if !self.is_read_only {
+            screen.push_all(self.withdrawal().map(|command| format!("Or: to withdraw it: {command}")));
+        }
         screen
     }
 
@@ -46,7 +48,6 @@ impl UpdateStatus {
 
     /// The command that withdraws the request, while no worker has picked it up.
     pub(super) fn withdrawal(&self) -> Option<String> {
-        let may_withdraw = self.awaits_its_first_worker() && !self.is_read_only;
-        may_withdraw.then(|| format!("esdb-rollout cancel {}", self.progress.update))
+        self.awaits_its_first_worker().then(|| format!("esdb-rollout cancel {}", self.progress.update))
     }
 }
