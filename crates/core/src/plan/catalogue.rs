@@ -107,7 +107,7 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Request, Code::PLAN_DIGEST_DIFFERS, Refuse(MayClear), 0, External, [
         "plan matches the requested digest",
         "the same plan that the request was created for",
-        "review the new plan with `esdb-rollout plan`, and start the update with its digest"]),
+        "review the new plan, which `plan` shows for the same options, and start the update with its digest"]),
     check(Theme::Request, Code::NOT_BEFORE_PASSED, Warn, 0, External, [
         "start time is in the future",
         "a start time in the future",
