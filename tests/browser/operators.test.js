@@ -164,6 +164,16 @@ async function assertProblemsStay(/** @type {Scene} */ { page, cluster, proxy },
   assert.match(await page.locator('#alerts').innerText(), /LOST ITS DATA/);
 }
 
+/** A colleague rolls the resize back while its dialog is open. */
+async function assertLaterUpdate(/** @type {Scene} */ { page, cluster, proxy }, /** @type {string} */ resize) {
+  await page.goto(`${proxy.url}#sim/${resize}`);
+  const dialog = await open(page, 'Roll back');
+  await cluster.asBob(`updates/${resize}/rollback`, { why: 'slower' });
+  await dialog.getByText(/no longer possible\. Update .* this resize back/).waitFor();
+  assert.ok(await dialog.getByRole('button', { name: 'Roll back' }).isDisabled());
+  await dialog.getByRole('button', { name: 'Close' }).click();
+}
+
 async function assertForeignResponses(/** @type {Scene} */ { page, proxy }) {
   for (const reply of [
     { status: 502, type: 'text/html', body: '<h1>502 Bad Gateway</h1>' },
@@ -295,6 +305,8 @@ test('two operators share two clusters behind a proxy', { timeout: 600_000 }, as
     await assertLongList(scene);
     await assertTokensAndWaiver(scene);
   });
+
+  await t.test('a dialog follows a later update', () => assertLaterUpdate(scene, resize));
   assert.deepEqual(
     errors.filter((error) => !error.includes('Failed to load resource')),
     [],
