@@ -273,11 +273,15 @@ fn a_list_of_steps_concerns_one_update() {
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn without_a_worker_start_names_the_update_ahead_and_promises_no_time() {
+    const RESIZE: &str = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
     let fixture = configured();
+    fixture.run_ok(&["apply", "--id", RESIZE, "--target-type", "m6i.xlarge", "--nodes", "node-4", "--yes"]);
     let gated = ["apply", "--strategy", "restart", "--gates", "eachNode", "--by", "bob", "--yes"];
     assert_outcome(fixture.outcome(&gated), exit::NEEDS_OPERATOR, &[]);
     let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
     let ahead = status["update"].as_str().unwrap();
+
+    assert_outcome(fixture.outcome(&["rollback", RESIZE, "--yes"]), 0, &[ahead, "a worker would reject this request"]);
 
     let (code, shown) = fixture.outcome(&["start", "--target-type", "m6i.xlarge", "--window", "0 0 29 2 */1h/UTC"]);
     assert!(!shown.contains("window opens"), "{shown}");

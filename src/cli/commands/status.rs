@@ -149,7 +149,7 @@ pub async fn execute(
         StatusOutput::Table => reader.status_for_login(tracked, poll.as_ref(), log, clock).await,
         StatusOutput::Json | StatusOutput::Article => reader.status(tracked, poll.as_ref(), clock),
     };
-    account.status.add(queued);
+    account.add_requests(queued);
 
     match args.output {
         StatusOutput::Table => {

@@ -90,6 +90,11 @@ fn a_request_without_a_worker_has_steps_for_a_script_and_for_a_reader() {
             let without_an_id =
                 shell(&fixture, &format!("{AS_APP} esdb-rollout status"), 0, &["Next: ask an operator"]);
             assert!(!without_an_id.contains("esdb-rollout cancel"), "{without_an_id}");
+
+            let second = first_line(&shell(&fixture, "esdb-rollout start --target-type m6i.xlarge", 0, &[]));
+            let withdrawal = "ask an operator, with their login: to withdraw it";
+            shell(&fixture, &format!("{AS_APP} esdb-rollout status"), 0, &[withdrawal]);
+            shell(&fixture, &format!("esdb-rollout cancel {second}"), 0, &[]);
         }
         shell(&fixture, &format!("esdb-rollout cancel {update}"), 0, &[]);
     }

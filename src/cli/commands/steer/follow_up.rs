@@ -17,7 +17,7 @@ use crate::app::unfinished::Replacement;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::follow::response::{Delays, report_response};
+use crate::cli::follow::response::{Delays, report_response, update_ahead_warning};
 use crate::cli::named::{self, Selection, ShortId};
 use crate::cli::output::print::{form, note, note_screen, print};
 use crate::cli::output::status::run_command;
@@ -281,7 +281,14 @@ async fn report_follow_up(
     let subject = resolved.subject.state();
     if subject.end.is_some() && has_only_apply(log, clock, subject).await {
         delays.note(None);
-        note(&format!("to run it: {}", run_command(update)));
+        // The request is stored, so a failure to read it is not an error.
+        if let Ok(request) = Tracked::read(log, clock, update).await
+            && let Some(warning) = Box::pin(update_ahead_warning(&request, log, clock)).await
+        {
+            note(&format!("{warning}\nOnce that update has ended, run this one: {}", run_command(update)));
+        } else {
+            note(&format!("to run it: {}", run_command(update)));
+        }
     } else {
         report_response(&delays, Replacement::CancelFirst, log, clock, &Config::default(), update).await?;
     }

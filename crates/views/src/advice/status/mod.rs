@@ -171,7 +171,7 @@ impl UpdateStatus {
             steps::leave_to_an_operator(&mut failure.steps);
         }
         if let Some(remedy) = self.remedy_without_a_worker(&steps::apply_command(self.progress.update)) {
-            self.set_remedy(&format!("ask an operator, with their login: {remedy}"));
+            self.set_remedy(&for_an_operator(&remedy));
         }
         if let Some(start) = situation.start_without_a_process() {
             self.status.steps.retain(|step| step.command != start.command);
@@ -210,6 +210,16 @@ impl UpdateStatus {
         self.only_needs_apply && self.is_offered
     }
 
+    /// Adds the notices about the cluster's waiting requests, whose remedies all take write access.
+    pub fn add_requests(&mut self, mut notices: Vec<Notice>) {
+        if self.is_read_only {
+            for notice in &mut notices {
+                notice.remedy = notice.remedy.as_deref().map(for_an_operator);
+            }
+        }
+        self.status.add(notices);
+    }
+
     /// Adds lines to the notes of the frame.
     pub fn add_notes(&mut self, notes: impl IntoIterator<Item = String>) {
         self.short.notes.extend(notes);
@@ -244,6 +254,10 @@ impl UpdateStatus {
         }
         self.status = latest;
     }
+}
+
+fn for_an_operator(remedy: &str) -> String {
+    format!("ask an operator, with their login: {remedy}")
 }
 
 /// The state after the pauses and resumptions that no worker is there to read, which may stay unread for days.
