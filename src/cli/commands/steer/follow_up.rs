@@ -282,7 +282,8 @@ async fn report_follow_up(
     if subject.end.is_some() && has_only_apply(log, clock, subject).await {
         delays.note(None);
         // The request is stored, so a failure to read it is not an error.
-        if let Ok(request) = Tracked::read(log, clock, update).await
+        let stored = Tracked::read(log, clock, update).await;
+        if let Ok(request) = stored.inspect_err(|error| tracing::debug!(%error, "cannot read the new request"))
             && let Some(warning) = Box::pin(update_ahead_warning(&request, log, clock)).await
         {
             note(&format!("{warning}\nOnce that update has ended, run this one: {}", run_command(update)));

@@ -13,9 +13,11 @@ impl UpdateStatus {
         for command in commands.filter_map(|step| step.command.as_mut()) {
             command.push_str(" --yes");
         }
+
+        // A reader's remedy is for an operator, who has a keyboard.
+        let apply = format!("{} --yes", apply_command(self.progress.update));
         if !self.is_read_only
-            && let Some(remedy) =
-                self.remedy_without_a_worker(&format!("{} --yes", apply_command(self.progress.update)))
+            && let Some(remedy) = self.remedy_without_a_worker(&apply)
         {
             self.set_remedy(&remedy);
         }

@@ -71,7 +71,9 @@ impl UpdateStatus {
     fn wait_lines(&self) -> Vec<Text> {
         let Some(why) = &self.progress.waiting else { return Vec::new() };
         if why.quotes_a_pause() {
-            [why.text()].into_iter().chain(why.remedy.clone().map(Text::from)).collect()
+            let mut lines = vec![why.text()];
+            lines.extend(why.remedy.as_deref().map(Text::from));
+            lines
         } else if !self.progress.is_wait_routine() {
             vec![why.progress().into()]
         } else if let Some(other) = &self.progress.other_type {
