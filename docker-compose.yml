@@ -40,7 +40,7 @@ x-server: &server
   KURRENTDB_GOSSIP_SEED: 172.30.240.11:2113,172.30.240.12:2113,172.30.240.13:2113
 
 x-moto: &moto
-  image: motoserver/moto:5.2.5
+  image: motoserver/moto:5.2.7
   environment:
     <<: *ec2
     PYTHONDONTWRITEBYTECODE: "1"
