@@ -1,5 +1,4 @@
 """moto's server, which here is EC2, with one filter more than it knows: DescribeInstances by any private address, as the worker asks it.
-It also serves GetEbsDefaultKmsKeyId, which the Terraform examples call.
 
     ec2.py -H HOST -p PORT
 """
@@ -7,20 +6,11 @@ It also serves GetEbsDefaultKmsKeyId, which the Terraform examples call.
 import logging
 import sys
 
-from moto.core.responses import ActionResult
-from moto.ec2.responses.elastic_block_store import ElasticBlockStore
 from moto.ec2.utils import filter_dict_attribute_mapping
 from moto.server import main
 
 # Of an instance's addresses, the primary one; the instances of seed.py have no other.
 filter_dict_attribute_mapping.setdefault("network-interface.addresses.private-ip-address", "private_ip")
-
-
-def get_ebs_default_kms_key_id(self: ElasticBlockStore) -> ActionResult:
-    return ActionResult({"KmsKeyId": self.ec2_backend.default_kms_key_id or "alias/aws/ebs"})
-
-
-ElasticBlockStore.get_ebs_default_kms_key_id = get_ebs_default_kms_key_id
 
 if __name__ == "__main__":
     # Each node polls five times a second, so an access log would drown the other containers' logs.

@@ -413,6 +413,35 @@ class Deployment(JobTest):
                 error = module.terraform("plan", "-refresh=false", code=1, **variables)
                 self.assertRegex(" ".join(error.split()), rf"(Invalid value|precondition failed).*{fix}")
 
+    def test_only_a_ca_may_be_stored_as_plain_text(self) -> None:
+        plain = {"CA": self.ca, "UNUSED": "text"}
+        for name, more in [
+            ("LOGIN", ""),
+            ("SLACK", "[[notify]]\n'slack_url_file'='env:SLACK'\n"),
+            ("KEY", '[[notify]]\npagerduty_key_file = """env:KEY"""\n'),
+            ("ESDB_ROLLOUT_STORE_PASSWORD", ""),
+        ]:
+            with self.subTest(name):
+                variables = {"configuration": CONFIGURATION + more, "files": plain | {name: self.login}, "secrets": {}}
+                error = module.terraform("plan", "-refresh=false", code=1, **variables)
+                self.assertRegex(" ".join(error.split()), "precondition failed.*into `secrets`")
+                self.assertNotIn(self.password, error)
+
+        # Only a # outside a string begins a comment.
+        channel = 'notify = [{ webhook = "https://example.com/#a", secret_file = "env:UNUSED" }]\n'
+        variables = {"files": plain, "secrets": {"LOGIN": module.secrets["LOGIN"]}}
+        module.terraform("plan", "-refresh=false", configuration=f"# {channel}{CONFIGURATION}", **variables)
+        error = module.terraform("plan", "-refresh=false", code=1, configuration=channel + CONFIGURATION, **variables)
+        self.assertIn("into `secrets`", " ".join(error.split()))
+
+    def test_a_key_cannot_be_given_by_its_alias(self) -> None:
+        key, alias = (f"arn:aws:kms:{REGION}:{ACCOUNT}:{name}" for name in ("key/1234abcd", "alias/db"))
+        module.terraform("plan", "-refresh=false", kms_key_arns=[key], secret_kms_key_arns=[key])
+        for variable in ("kms_key_arns", "secret_kms_key_arns"):
+            with self.subTest(variable):
+                error = module.terraform("plan", "-refresh=false", code=1, **{variable: [key, alias]})
+                self.assertRegex(" ".join(error.split()), "Invalid value.*not an alias")
+
     def test_the_alarm_actions_must_be_chosen(self) -> None:
         other = self.another_module()
         other.init()

@@ -119,11 +119,9 @@ class Examples(unittest.TestCase):
         self.spawn("moto", sys.executable, str(ROOT / "compose/ec2.py"), "-H", MOTO[0], "-p", str(MOTO[1]))
         self.wait_until("moto", lambda: accepts_connections(MOTO))
         session = boto3.Session(aws_access_key_id="moto", aws_secret_access_key="moto", region_name=REGION)
-        self.ec2, self.groups, self.iam, kms = (
-            session.client(service, endpoint_url=endpoint) for service in ("ec2", "autoscaling", "iam", "kms")
+        self.ec2, self.groups, self.iam = (
+            session.client(service, endpoint_url=endpoint) for service in ("ec2", "autoscaling", "iam")
         )
-        self.default_key = kms.create_key()["KeyMetadata"]["Arn"]
-        self.ec2.modify_ebs_default_kms_key_id(KmsKeyId=self.default_key)
         vpc = self.ec2.create_vpc(CidrBlock=f"{NET}.0/24")["Vpc"]["VpcId"]
         self.subnet = self.ec2.create_subnet(VpcId=vpc, CidrBlock=f"{NET}.0/24")["Subnet"]["SubnetId"]
         images = self.ec2.describe_images(Filters=[{"Name": "architecture", "Values": ["x86_64"]}])["Images"]
@@ -184,7 +182,8 @@ class Examples(unittest.TestCase):
         if module.startswith("examples/"):
             policy = self.iam.get_role_policy(RoleName="esdb-rollout-sim", PolicyName="esdb-rollout")["PolicyDocument"]
             keys = [statement["Resource"] for statement in policy["Statement"] if "VolumeKeys" in statement["Sid"]]
-            self.assertEqual(keys, [[self.default_key]] * 2, "the worker cannot start the instances")
+            every_key = f"arn:aws:kms:{REGION}:{ACCOUNT}:key/*"
+            self.assertEqual(keys, [[every_key]] * 2, "the worker cannot start an instance whose image has its own key")
 
     def instances(self) -> dict[str, Any]:
         found = [one for group in self.ec2.describe_instances()["Reservations"] for one in group["Instances"]]
@@ -267,6 +266,10 @@ class Examples(unittest.TestCase):
         self.create("worker-role")
         role = self.iam.get_role(RoleName="esdb-rollout")["Role"]
         self.assertEqual(role["PermissionsBoundary"]["PermissionsBoundaryArn"], boundary)
+        for alias in ("alias/db", f"arn:aws:kms:{REGION}:{ACCOUNT}:alias/db"):
+            with self.subTest(alias):
+                self.assertIn("not an alias", " ".join(self.apply(code=1, kms_key_arns=[key, alias]).split()))
+        del self.variables["kms_key_arns"]
         everything = {"kms_key_arns": [key], "hold_capacity": True, "ssm": True}
         for groups, variables, options in [
             ("refuse", {}, []),

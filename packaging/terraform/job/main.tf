@@ -24,6 +24,20 @@ locals {
 
   security_group_ids = var.security_group_ids == null ? aws_security_group.job[*].id : var.security_group_ids
 
+  # Each `KEY_file = "env:NAME"` in the configuration. The pattern also consumes comments and other strings, so that it
+  # finds no setting within a comment, and no comment within a string.
+  file_settings = regexall(join("|", [
+    "[\"']?(?P<key>\\w+_file)[\"']?\\s*=\\s*[\"']+\\s*env:(?P<name>[^\"']+)[\"']+",
+    "#.*",
+    "\"(?:[^\"\\\\\\n]|\\\\.)*\"",
+    "'[^'\\n]*'",
+  ]), var.configuration)
+
+  secret_names = concat(
+    [for setting in local.file_settings : setting.name if setting.key != null && setting.key != "ca_file"],
+    ["ESDB_ROLLOUT_STORE_PASSWORD"],
+  )
+
   environment = merge(var.files, {
     CONFIG              = var.configuration
     ESDB_ROLLOUT_CONFIG = "env:CONFIG"
@@ -118,6 +132,11 @@ resource "aws_ecs_task_definition" "job" {
     precondition {
       condition     = length(setintersection(keys(var.files), keys(var.secrets))) == 0
       error_message = "`files` and `secrets` have a name in common. Rename one of them."
+    }
+
+    precondition {
+      condition     = length(setintersection(keys(var.files), local.secret_names)) == 0
+      error_message = "`files` has a login, a key or a webhook's URL, which Terraform and ECS would store as plain text. Keep only what ca_file names there, and move the rest into `secrets`, as ARNs of Secrets Manager secrets. If you have ever applied it, change that password, key or URL."
     }
 
     precondition {

@@ -83,6 +83,11 @@ variable "secret_kms_key_arns" {
   description = "The customer managed keys of those secrets. Without them, the task cannot start."
   type        = list(string)
   default     = []
+
+  validation {
+    condition     = alltrue([for arn in var.secret_kms_key_arns : can(regex("^arn:[^:]+:kms:[^:]+:[^:]+:key/", arn))])
+    error_message = "Expected the ARN of each key, and not an alias, which matches no key in a policy. To find it: aws kms describe-key --key-id ALIAS --query KeyMetadata.Arn"
+  }
 }
 
 variable "tag_key" {

@@ -24,6 +24,11 @@ variable "kms_key_arns" {
   description = "The customer managed keys of all the instances' volumes. An empty list allows every key of this account and region, only through EC2."
   type        = list(string)
   default     = []
+
+  validation {
+    condition     = alltrue([for arn in var.kms_key_arns : can(regex("^arn:[^:]+:kms:[^:]+:[^:]+:key/", arn))])
+    error_message = "Expected the ARN of each key, and not an alias, which matches no key in a policy. To find it: aws kms describe-key --key-id ALIAS --query KeyMetadata.Arn"
+  }
 }
 
 variable "permissions_boundary" {

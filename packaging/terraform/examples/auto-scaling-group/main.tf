@@ -71,21 +71,13 @@ resource "aws_autoscaling_group" "nodes" {
   }
 }
 
-# The volumes are encrypted with the account's default key, which may be customer managed. Without access to it, the
-# worker could stop an instance but not start it. If the image has a key of its own, add that to `kms_key_arns`.
-data "aws_ebs_default_kms_key" "current" {}
-
-# The default key may be given by its alias, which a policy cannot use.
-data "aws_kms_key" "volumes" {
-  key_id = data.aws_ebs_default_kms_key.current.key_arn
-}
-
+# Without its volumes' keys, the worker could stop an instance but not start it. The role may use every key of this
+# account and region, but only through EC2. If a key is in another account, list all volumes' keys in `kms_key_arns`.
 module "worker_role" {
   source = "../../worker-role"
 
   name                = "esdb-rollout-${var.cluster}"
   tag_value           = local.name
-  kms_key_arns        = [data.aws_kms_key.volumes.arn]
   auto_scaling_groups = "suspend"
 }
 
