@@ -26,6 +26,10 @@ jobs:
         with:
           node-version: 26
           package-manager-cache: false
+      - uses: hashicorp/setup-terraform@b9cd54a3c349d3f38e8881555d616ced269862dd # v3.1.2
+        with:
+          terraform_version: 1.15.5
+          terraform_wrapper: false
       - run: .ci/run
 
   image:
