@@ -30,7 +30,6 @@ mod summary;
 mod test_history;
 mod text;
 
-pub use self::advice::notices::request_notices::older_worker;
 pub use self::advice::notices::{booking, canary, notice, update_notices};
 pub use self::advice::{failure, final_alerts, final_incident, steps, trouble};
 pub use self::observed::{absence, members};

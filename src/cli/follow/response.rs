@@ -19,11 +19,10 @@ use crate::event::{Reason, UpdateRequested};
 use crate::ports::{Clock, EventLog};
 use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
-use crate::views::notice::Notice;
+use crate::views::plain;
 use crate::views::plan::with_nearest_size;
 use crate::views::screen::Form;
 use crate::views::why::Why;
-use crate::views::{older_worker, plain};
 
 /// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
 /// preflight checks take a few seconds.
@@ -220,9 +219,6 @@ async fn rejected(
 ) -> Failure {
     let request = tracked.state().request.as_ref();
     let context = format!("update {} was rejected", tracked.update);
-    if let Some(Notice { message, remedy: Some(remedy), .. }) = older_worker(tracked.history.update()) {
-        return Failure::refused(message).with_remedy(remedy).during(context);
-    }
     if let ([only], Some(UpdateRequested { cluster, .. })) = (reasons, request)
         && only.code == CLUSTER_BUSY
         // The stored reason is the fallback if the other update has just ended, or cannot be read.

@@ -10,7 +10,7 @@ use super::follow_up::{Recent, RecentUpdate, overwritten_by_booking, targets_dif
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
 use crate::event::{Reason, UpdateRequested};
-use crate::lifecycle::state::{End, State};
+use crate::lifecycle::state::State;
 
 /// The limit of a booking without `startWithinSeconds`.
 const DEFAULT_LIMIT: SignedDuration = SignedDuration::from_hours(24);
@@ -154,17 +154,4 @@ fn undoes_a_later_resize(request: &UpdateRequested, booked: RecentUpdate<'_>, re
 fn is_being_restored(booked: RecentUpdate<'_>, surroundings: Surroundings<'_>) -> bool {
     let mut requests = unfinished_later_requests(booked, surroundings);
     requests.any(|request| undoes_a_later_resize(request, booked, surroundings.recent))
-}
-
-impl Update {
-    /// Whether a worker has rejected a request that this release can read, because it predates the conditions.
-    pub fn was_rejected_by_an_older_worker(&self) -> bool {
-        let Some(End::Rejected(rejected)) = &self.state.end else { return false };
-        let is_unreadable = rejected.reasons.iter().any(|reason| reason.code == Code::BAD_REQUEST.as_str());
-        let is_valid = self.state.request.as_ref().is_some_and(|request| {
-            self.request_mistakes().is_empty()
-                && crate::plan::check_request(&self.spec.operation, request, &[]).is_empty()
-        });
-        is_unreadable && is_valid && self.spec.has_conditions()
-    }
 }

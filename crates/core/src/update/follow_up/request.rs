@@ -51,7 +51,7 @@ impl FollowUp {
             // Older requests could list fallback types for operations that never use them.
             request.fallback_types = None;
         }
-        // A scavenge starts again with every node. An older worker would skip the listed ones.
+        // A scavenge starts again with every node, so neither its preview nor its `apply` command may omit one.
         if !resumes.is_empty() && !matches!(spec.operation, Operation::Scavenge(_)) {
             request.resumes = Some(resumes);
         }

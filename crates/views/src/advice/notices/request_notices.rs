@@ -10,19 +10,7 @@ use crate::update::{History, Update};
 
 pub(crate) fn of(history: &History) -> impl Iterator<Item = Notice> {
     let update = history.update();
-    [ignored_fields(update), unreadable_command(history), unmeasured_writes(update), older_worker(update)]
-        .into_iter()
-        .flatten()
-}
-
-/// Explains the rejection by a worker that cannot read the request's conditions.
-pub fn older_worker(update: &Update) -> Option<Notice> {
-    if !update.was_rejected_by_an_older_worker() {
-        return None;
-    }
-    let message = "the worker is an older release, which knows neither --only-from nor --start-within".to_owned();
-    let remedy = "upgrade every worker, or repeat the request without those options".to_owned();
-    Some(Notice { remedy: Some(remedy), ..Notice::new(Severity::Warning, Code::BAD_REQUEST, None, message) })
+    [ignored_fields(update), unreadable_command(history), unmeasured_writes(update)].into_iter().flatten()
 }
 
 /// The latest unreadable event that no valid one of its intended type has followed.
