@@ -3,8 +3,6 @@
 //! This library is the program `esdb-rollout`. It exports only what `main.rs` and the tests need, and promises no Rust
 //! API. `ARCHITECTURE.md` gives an overview.
 
-#![cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "a build that only rehearses runs few of the commands"))]
-
 #[cfg(not(unix))]
 compile_error!(
     "esdb-rollout runs on Linux and macOS. On Windows, install it in WSL: https://learn.microsoft.com/windows/wsl/install"
@@ -32,9 +30,9 @@ pub mod config;
 #[path = "without_ec2.rs"]
 pub mod ec2;
 pub mod exit;
-#[cfg(feature = "esdb")]
 mod iam;
 pub mod notify;
+mod outbound;
 pub mod rehearsal;
 pub mod report;
 mod runner;

@@ -31,10 +31,5 @@ fn main() -> ExitCode {
 
 async fn run() -> Result<Exit, Failure> {
     signals::handle_as_process_one()?;
-
-    #[cfg(feature = "esdb")]
-    let work = esdb_rollout::cli::program();
-    #[cfg(not(feature = "esdb"))]
-    let work = esdb_rollout::cli::FirstLook::read().run();
-    work.await
+    esdb_rollout::cli::program().await
 }

@@ -16,10 +16,8 @@ use regex_lite::Regex;
 
 use self::aws::AwsEnvironment;
 pub(crate) use self::programs::{Launcher, is_executable, lacks_interpreter};
-#[cfg(feature = "esdb")]
 pub(crate) use self::programs::{find_program, missing_interpreter, shebang};
 pub(crate) use self::ssm::WithheldSecret;
-#[cfg(feature = "esdb")]
 pub(crate) use self::ssm::calls_systems_manager;
 use crate::config::commands::{ConfiguredCommand, RestartPolicy};
 use crate::config::secrets::Secrets;
@@ -70,7 +68,6 @@ impl Configured {
     }
 
     /// Records the user's consent to the first write to a cluster.
-    #[cfg(feature = "esdb")]
     pub(crate) fn allow_writes_to(&self, cluster: &ClusterName) {
         self.writable.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.clone());
     }
@@ -426,7 +423,7 @@ arguments = { version = '.*' }
             Configured::of(&config).terms(&"prod".into(), &Run::of("x")).unwrap()
         };
         let restarting =
-            |restarts| Terms::new(Duration::from_secs(1800), restarts).with_restart_wait(Duration::from_secs(600));
+            |restarts| Terms::new(Duration::from_mins(30), restarts).with_restart_wait(Duration::from_mins(10));
         assert_eq!(of("restarts = 'nothing'"), restarting(false));
         assert_eq!(of("restarts = 'process'"), restarting(true).on_restart_timeout(OnRestartTimeout::ParkIfNoRestart));
         assert_eq!(

@@ -74,7 +74,6 @@ impl Resolved {
     }
 
     /// A command whose meaning depends on no other update than `subject`.
-    #[cfg(feature = "esdb")]
     pub fn of_one(subject: Tracked, meaning: Meaning) -> Self {
         let resolution = Resolution { subject: subject.update, meaning, is_guess: false, only_cancels: false };
         Self { resolution, recent: vec![subject.clone()], subject }
@@ -107,7 +106,6 @@ impl Resolved {
     }
 
     /// The update that the command continues, or else its subject.
-    #[cfg(feature = "esdb")]
     pub fn affected(&self) -> &Tracked {
         match self.resolution.meaning {
             Meaning::Continue { update, .. } => self.update(update),

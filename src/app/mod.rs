@@ -13,7 +13,6 @@ pub(crate) mod deleted_id;
 pub(crate) mod failure;
 pub(crate) mod first_write;
 pub(crate) mod follow_up;
-#[cfg(feature = "esdb")]
 pub(crate) mod follow_up_plan;
 pub(crate) mod freeze;
 pub(crate) mod kept_nodes;

@@ -39,7 +39,6 @@ pub(crate) async fn make_plan(
 }
 
 /// Builds the plan that `rollback` and `retry` show.
-#[cfg(feature = "esdb")]
 pub(crate) async fn plan_follow_up(
     follow_up: &crate::update::follow_up::FollowUp,
     commands: &KnownCommands,
@@ -188,11 +187,11 @@ mod tests {
     #[async_trait::async_trait]
     impl Commands for FailingCommands {
         fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
-            Ok(Terms::new(Duration::from_secs(600), true))
+            Ok(Terms::new(Duration::from_mins(10), true))
         }
 
         async fn run(&self, _: Job) -> RunResult {
-            sleep(Duration::from_secs(60)).await;
+            sleep(Duration::from_mins(1)).await;
             RunResult::new(Some("exit code 1".into()), Vec::new())
         }
     }
@@ -219,7 +218,7 @@ mod tests {
         assert!(text.contains("can start"), "{text}");
 
         rig.world.with(|w| w.shutdown(3));
-        sleep(Duration::from_secs(120)).await;
+        sleep(Duration::from_mins(2)).await;
         let text = plan().await.0.text(false);
         assert!(text.contains("would wait until esdb-4 is back") && text.contains("repair esdb-4 first"), "{text}");
     }

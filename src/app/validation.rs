@@ -34,7 +34,6 @@ impl Default for KnownCommands {
 
 impl KnownCommands {
     /// Uses a worker's own configuration, which is authoritative.
-    #[cfg(feature = "esdb")]
     pub fn of_worker(config: &Config, commands: Arc<Configured>) -> Self {
         let clusters = config.clusters.keys().cloned().collect();
         Self { commands, clusters, expects_a_worker: config.standing_worker }

@@ -10,12 +10,10 @@ use crate::cli::args::global::Global;
 use crate::cli::args::worker::WorkerArgs;
 use crate::cli::args::{help, hints, parsing, yes};
 use crate::cli::commands::steer::follow_up::{RetryArgs, RollbackArgs};
-#[cfg(feature = "esdb")]
 use crate::cli::commands::{apply, completions, doctor, nodes, notify, policy, projections, setup, sim};
 use crate::cli::commands::{freeze, history, init, list, plan, probe, rehearse, report, start, status, steer, watch};
 use crate::cli::output::print::note;
 use crate::cli::output::printed_commands;
-#[cfg(feature = "esdb")]
 use crate::serve;
 
 pub(super) const AFTER_HELP: &str = "\
@@ -41,7 +39,6 @@ pub struct CommandLine {
     pub command: CliCommand,
     /// Whether a control command has `--yes`.
     #[arg(skip)]
-    #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the full program asks"))]
     pub yes: bool,
 }
 
@@ -50,23 +47,18 @@ pub struct CommandLine {
 #[allow(clippy::large_enum_variant, reason = "a process has one")]
 pub enum CliCommand {
     /// Discover a cluster and write its configuration
-    #[cfg(feature = "esdb")]
     Setup(setup::SetupArgs),
     /// Check the configuration, connections and permissions
-    #[cfg(feature = "esdb")]
     Doctor(doctor::DoctorArgs),
     /// Print the least IAM policy for the configured clusters
-    #[cfg(feature = "esdb")]
     Policy(policy::PolicyArgs),
     /// Run the preflight checks and show what an update would do
     Plan(plan::PlanArgs),
     /// Show the plan, confirm it, and run the update in the foreground
-    #[cfg(feature = "esdb")]
     Apply(apply::ApplyArgs),
     /// Request an update, for a standing worker to run
     Start(start::StartArgs),
     /// List each cluster's nodes, with their roles, types and versions
-    #[cfg(feature = "esdb")]
     Nodes(nodes::NodesArgs),
     /// Show the status of an update
     Status(status::StatusArgs),
@@ -77,7 +69,6 @@ pub enum CliCommand {
     /// List each cluster's updates, newest first
     List(list::ListArgs),
     /// Manage the optional EventStoreDB projections of update state
-    #[cfg(feature = "esdb")]
     Projections(projections::ProjectionsArgs),
     /// Pause an update before the next node
     ///
@@ -109,33 +100,28 @@ pub enum CliCommand {
     Worker {
         #[command(flatten)]
         args: WorkerArgs,
-        #[cfg(feature = "esdb")]
         #[command(flatten)]
         serve: serve::ServeArgs,
     },
     /// Initialise the event store
     Init(init::InitArgs),
     /// Allow a database user to run updates; may change the default ACL
-    #[cfg(feature = "esdb")]
     Grant(crate::cli::commands::admin_commands::GrantArgs),
     /// Rehearse an update on a simulated cluster and EC2
     Rehearse(rehearse::RehearseArgs),
     /// Run a simulated cluster and EC2 to try commands against
-    #[cfg(feature = "esdb")]
     Sim(sim::SimArgs),
     /// Block node updates on a cluster until a given time
     Freeze(freeze::FreezeArgs),
     /// End a cluster's change freeze
     Thaw(freeze::ThawArgs),
     /// Test notification channels
-    #[cfg(feature = "esdb")]
     Notify(notify::NotifyArgs),
     /// Write an HTML report of an update
     Report(report::ReportArgs),
     /// Measure the write availability of a cluster
     Probe(probe::ProbeArgs),
     /// Print a shell completion script
-    #[cfg(feature = "esdb")]
     Completions(completions::CompletionsArgs),
 }
 
@@ -193,7 +179,6 @@ impl CliCommand {
         match self {
             Self::Plan(args) => args.operation.check(&args.request),
             Self::Start(args) => args.operation.check(&args.request),
-            #[cfg(feature = "esdb")]
             Self::Apply(args) => args.operation.check(&args.request),
             _ => Ok(()),
         }
@@ -230,7 +215,6 @@ mod tests {
             }
         }
 
-        #[cfg(feature = "esdb")]
         assert!(error("x policy --assume-roles --account 123456789012").contains("cannot be used with '--account"));
     }
 }

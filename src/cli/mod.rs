@@ -4,7 +4,7 @@
 //! `tests/world/architecture/cli.rs` enforces that, and lists the exceptions.
 //!
 //! ```text
-//! dispatch, first_look   run a subcommand: in the full program, and in a build that only rehearses
+//! dispatch               runs a subcommand
 //! command_line           the parser, and the enum of all subcommands
 //! commands               one module for each subcommand. `apply` combines others, and none imports it
 //! follow                 follows an update, or waits for the response to its request
@@ -19,26 +19,20 @@
 mod args;
 mod command_line;
 mod commands;
-#[cfg(feature = "esdb")]
 mod dispatch;
 pub mod failure;
-mod first_look;
 mod follow;
 mod named;
 mod output;
 mod queries;
 #[cfg(test)]
 mod screen_tests;
-#[cfg(feature = "esdb")]
 mod service;
 pub mod signals;
-#[cfg(feature = "esdb")]
 mod wire;
 
 // For `main`.
-#[cfg(feature = "esdb")]
 pub use self::dispatch::program;
-pub use self::first_look::FirstLook;
 pub use self::output::log_lines;
 pub use self::output::print::note;
 

@@ -21,7 +21,7 @@ pub(crate) const DEFAULT_PATH: &str = if cfg!(target_os = "macos") {
 };
 
 /// The default timeout of a command.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1800);
+const DEFAULT_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// A `[commands.NAME]` section.
 #[derive(Clone)]

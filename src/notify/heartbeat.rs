@@ -16,7 +16,7 @@ use crate::ports::{Clock, EventLog};
 use crate::worker::beat_of;
 
 /// The interval between pings.
-const PING_INTERVAL: Duration = Duration::from_secs(60);
+const PING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The delay before an unhealthy worker is checked again.
 const RECHECK_DELAY: Duration = Duration::from_secs(10);

@@ -28,11 +28,9 @@ const BODY_MAX: usize = 16 * 1024;
 /// The placeholder for the secret in a URL or header.
 const SECRET: &str = "{secret}";
 
-/// Creates the HTTP client. It uses the proxy from the environment, and follows no redirects, so that messages and
-/// secrets go only to the configured URL.
+/// Creates the HTTP client of the channels.
 pub(super) fn client() -> Result<Client, reqwest::Error> {
-    let agent = concat!("esdb-rollout/", env!("CARGO_PKG_VERSION"));
-    Client::builder().user_agent(agent).timeout(TIMEOUT).redirect(reqwest::redirect::Policy::none()).build()
+    crate::outbound::client(TIMEOUT)
 }
 
 /// Formats an error with its causes, omitting the URL, which may be secret.

@@ -65,14 +65,13 @@ use watcher::Watcher;
 pub const HEARTBEAT: &str = "heartbeat";
 
 /// The delay before a task that panicked is restarted.
-const RESTART_DELAY: Duration = Duration::from_secs(60);
+const RESTART_DELAY: Duration = Duration::from_mins(1);
 
 /// Whether another notifier continues after this one has stopped.
 #[derive(Clone, Debug)]
 pub(crate) enum Successor {
     Expected,
     /// An alert is then sent at the end without its usual delay, and retried until the caller stops waiting.
-    #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only `apply` has none"))]
     None {
         /// Set before the end if nobody may read the command's last output. An unfinished update is then a problem.
         is_exit_unattended: Arc<AtomicBool>,

@@ -7,7 +7,7 @@ use super::checkpoint::Due;
 /// The backoff after the first failed attempt. It doubles with each further one.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 
-const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
+const MAX_BACKOFF: Duration = Duration::from_mins(5);
 
 /// The maximum number of delivery attempts for a notification. Alerts have no such limit.
 const MAX_ATTEMPTS: u32 = 20;

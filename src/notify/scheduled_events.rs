@@ -12,13 +12,13 @@ use crate::domain::ids::ClusterName;
 use crate::worker::{Worker, look_for_events_of_aws};
 
 /// The delay before the first poll. A worker that has just started may need to recover a node first.
-const INITIAL_DELAY: Duration = Duration::from_secs(60);
+const INITIAL_DELAY: Duration = Duration::from_mins(1);
 
 /// The poll interval. It is short enough that a scheduled event stops being shown soon after the node has been moved.
-const POLL_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const POLL_INTERVAL: Duration = Duration::from_mins(5);
 
 /// The delay before a failed delivery is retried.
-const RETRY_DELAY: Duration = Duration::from_secs(5 * 60);
+const RETRY_DELAY: Duration = Duration::from_mins(5);
 
 /// The delivery attempts per message. `list` and `status` show the event even if all of them fail.
 const MAX_ATTEMPTS: u32 = 20;

@@ -42,15 +42,15 @@ const UNRECORDED_SEND_DELAY: Duration = Duration::from_secs(10);
 
 /// How long the other workers wait for a live lease holder to claim a message before they take over. They also retry
 /// a failing claim for this long before they send the message without a stored claim.
-const STANDBY_DELAY: Duration = Duration::from_secs(120);
+const STANDBY_DELAY: Duration = Duration::from_mins(2);
 
 /// How long the other workers wait for a live worker that has claimed a message. The limit is needed because that
 /// worker may be unable to reach the receiver.
-const CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
+const CLAIM_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// An update that ended longer ago than this is not reported, unless it is the cluster's latest update and its end
 /// raises an alert.
-const MAX_REPORT_AGE: Duration = Duration::from_secs(24 * 3600);
+const MAX_REPORT_AGE: Duration = Duration::from_hours(24);
 
 /// A channel that has missed updates is notified only about this many of the latest.
 const MAX_BACKLOG: usize = 5;

@@ -25,7 +25,7 @@ use crate::views::trouble::LiveObservations;
 const ACTIVE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The minimum poll interval for a cluster without an active update.
-const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(60);
+const IDLE_POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Events that arrive within this time are fetched with one read.
 const DEBOUNCE: Duration = Duration::from_millis(500);
@@ -37,7 +37,7 @@ const INTERVALS: Intervals = Intervals { heartbeat: Duration::from_secs(15), oth
 
 /// How long an outage must last before it is reported. This rules out a leader election, and leaves time for a
 /// takeover.
-const OUTAGE_THRESHOLD: Duration = Duration::from_secs(60);
+const OUTAGE_THRESHOLD: Duration = Duration::from_mins(1);
 
 /// The updates that the cluster's admission stream lists.
 #[derive(Default)]

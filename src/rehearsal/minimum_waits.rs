@@ -81,14 +81,14 @@ mod tests {
             atom_pub: false,
         };
         let config = world_config(&sim_options, vec![]).unwrap();
-        let waits = Waits::of(&config, Duration::from_secs(60));
+        let waits = Waits::of(&config, Duration::from_mins(1));
         // 4 × (4.5 + 2.5 + 1.0 + 8 MB at 20 MB/s) + 0.9, and 4 × (1 + 2) + 1 + 2.
         assert_eq!((waits.unavoidable_seconds, waits.gates_seconds), (34.5, 15.0));
         assert_eq!(waits.ratio, 1.21);
 
         // At EC2's real pace: 4 × (45 + 25 + 10 + 80 MB at 20 MB/s) + 0.9, and 4 × (1 + 2) + 1 + 2.
         let real = world_config(&SimOptions { speed: 1.0, ..sim_options }, vec![]).unwrap();
-        let waits = Waits::of(&real, Duration::from_secs(60));
+        let waits = Waits::of(&real, Duration::from_mins(1));
         assert_eq!((waits.unavoidable_seconds, waits.gates_seconds), (336.9, 15.0));
     }
 }

@@ -28,7 +28,6 @@ use uuid::Uuid;
 
 pub use commands::UPGRADE;
 pub use credentials::{Folder, Renewal, Secrets, WORKER};
-#[cfg(feature = "esdb")]
 pub(crate) use external_ec2::ExternalEc2;
 pub use minimum_waits::Waits;
 pub use report::{NodeReport, Report, Writes};
@@ -74,18 +73,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The timeout for the probe's first append. A client normally connects within a second or two.
 const PROBE_START_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a call to the event store is retried during a leader election.
-const STORE_TIMEOUT: Duration = Duration::from_secs(60);
+const STORE_TIMEOUT: Duration = Duration::from_mins(1);
 /// How long an update may need attention before the rehearsal ends, since no operator will respond. Transient problems
 /// clear within one or two polls.
 const ATTENTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the worker may take to reach a safe point after the update ends. Releasing the lease is a single append.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait after a transient fault clears. It exceeds the worker's maximum backoff of five minutes.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(6 * 60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(6);
 /// The minimum timeout for an unresponsive node, however much the simulation is sped up. It allows for a node whose log
 /// has diverged. Such a node may start three times: it exits on finding the divergence, and again after truncating the
 /// log.
-const MIN_FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+const MIN_FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_mins(1);
 /// The UUID namespace of a rehearsal's ids. Each rehearsal has an empty store, so a seed can always yield the same ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0003);
 

@@ -339,7 +339,7 @@ mod tests {
                 seed: 7,
                 speed: 10.0,
                 elections: 1,
-                wall: Duration::from_secs(60),
+                wall: Duration::from_mins(1),
                 waits: Waits { unavoidable_seconds: 1.0, gates_seconds: 1.0, ratio: 1.0 },
                 writes: Writes { acknowledged: 2, lost, duplicated, longest_gap_ms: 0, longest_gap_at: Duration::ZERO },
                 timed_out: false,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::elections::{LeaderTransfer, leader_transfers, voters_out_without_a_quorum};
 use super::node_updates::ReportedNodeUpdate;
@@ -78,7 +78,7 @@ pub struct Wait {
     is_over: bool,
     /// The stable code of the reason.
     code: String,
-    description: Markup,
+    description: Html,
     /// Nodes that were unresponsive during the period, although the update had not stopped them.
     pub silent: Vec<NodeName>,
 }
@@ -106,24 +106,24 @@ impl Wait {
 struct WaitCause {
     kind: WaitKind,
     code: String,
-    description: Markup,
+    description: Html,
 }
 
 /// A numbered note below the timeline.
 #[derive(Debug)]
 pub struct Note {
     pub at: Timestamp,
-    pub description: Markup,
+    pub description: Html,
     /// Whether a node was down unexpectedly or the update needed attention.
     pub is_trouble: bool,
 }
 
 impl Note {
-    fn new(at: Timestamp, description: Markup) -> Self {
+    fn new(at: Timestamp, description: Html) -> Self {
         Self { at, description, is_trouble: false }
     }
 
-    fn trouble(at: Timestamp, description: Markup) -> Self {
+    fn trouble(at: Timestamp, description: Html) -> Self {
         Self { at, description, is_trouble: true }
     }
 }
@@ -155,7 +155,7 @@ fn wait_cause(update: UpdateId, state: &State, folded: &[Recorded], at: Timestam
     Some(WaitCause { kind, code: why.code, description })
 }
 
-fn paused(state: &State, folded: &[Recorded]) -> Option<Markup> {
+fn paused(state: &State, folded: &[Recorded]) -> Option<Html> {
     let paused = state.paused.as_ref()?;
     let why = paused.why.as_deref();
     Some(html! {

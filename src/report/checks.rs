@@ -1,6 +1,6 @@
 //! The preflight checks section.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::text::{capitalize, list, moment, quotation, who};
 use crate::domain::words::count;
@@ -33,7 +33,7 @@ fn grouped_findings<'a>(checks: &[&'a PlannedCheck]) -> Vec<(&'a PlannedCheck, V
     groups
 }
 
-fn finding(check: &PlannedCheck, nodes: &[&str], history: &[Recorded]) -> Markup {
+fn finding(check: &PlannedCheck, nodes: &[&str], history: &[Recorded]) -> Html {
     let unknown = if check.outcome == Some(CheckOutcome::Unknown) { "unknown: " } else { "" };
     html! {
         li {
@@ -57,7 +57,7 @@ fn finding(check: &PlannedCheck, nodes: &[&str], history: &[Recorded]) -> Markup
     }
 }
 
-pub fn checks(state: &State, history: &[Recorded]) -> Markup {
+pub fn checks(state: &State, history: &[Recorded]) -> Html {
     let Some(plan) = &state.plan else { return html! {} };
     let (passed, others): (Vec<_>, Vec<_>) = plan.checks.iter().partition(|check| has_passed(check));
     html! {

@@ -1,7 +1,7 @@
 //! The elections section: leadership transfers, and how long writes may have been blocked.
 
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::annotations::{later, store_outage_seconds};
 use super::node_updates::{Outage, ReportedNodeUpdate};
@@ -91,7 +91,7 @@ pub fn elections(
     history: &History,
     node_updates: &[ReportedNodeUpdate],
     started: Timestamp,
-) -> Markup {
+) -> Html {
     let Some(plan) = &state.plan else { return html! {} };
     let leader_transfers = leader_transfers(history);
     let measured = progress.writes_in_words();

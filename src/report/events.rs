@@ -1,13 +1,13 @@
 //! The events section: a collapsed table of all events.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::text::{utc_day, utc_time, words};
 use crate::domain::words::count;
 use crate::update::History;
 use crate::views::timeline::Line;
 
-pub fn events(history: &History) -> Markup {
+pub fn events(history: &History) -> Html {
     let days = history.recorded().chunk_by(|a, b| utc_day(a.at) == utc_day(b.at));
     html! {
         section aria-labelledby="events" {

@@ -21,7 +21,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use maud::{DOCTYPE, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use sha2::{Digest, Sha256};
 
 pub(crate) use self::node_status::NodeStatus;
@@ -52,7 +52,7 @@ pub fn render(account: &UpdateStatus, full_history: &History, at: Timestamp, zon
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (title) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body.report {
                 header {
@@ -67,7 +67,7 @@ pub fn render(account: &UpdateStatus, full_history: &History, at: Timestamp, zon
                         }
                     }
                     (summary::summary(&title, account, &state, full_history, at, zone))
-                    @if !chart.0.is_empty() {
+                    @if let Some(chart) = chart {
                         section aria-labelledby="timeline" { h2 #timeline { "Timeline" } (chart) }
                     }
                     (nodes::nodes(progress, &state, full_history, &node_updates, began, at))
@@ -103,5 +103,5 @@ fn content_security_policy() -> String {
 pub(crate) fn timeline(account: &UpdateStatus, history: &History, at: Timestamp, zone: &TimeZone) -> String {
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history.recorded(), at);
     let chart = timeline::chart(account, &state, &node_updates, history, at, zone, true);
-    text::sanitize(&chart.into_string())
+    text::sanitize(&chart.unwrap_or_default().into_string())
 }

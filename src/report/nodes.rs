@@ -1,7 +1,7 @@
 //! The nodes section: each node's result, its time out of service, and the phases of that time.
 
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::annotations::later;
 use super::node_status::NodeStatus;
@@ -70,7 +70,7 @@ struct NodesContext<'a> {
     gaps: Vec<WorkerGap>,
 }
 
-fn node_update(node_update: &ReportedNodeUpdate, context: &NodesContext<'_>) -> Markup {
+fn node_update(node_update: &ReportedNodeUpdate, context: &NodesContext<'_>) -> Html {
     // A rollback or cancellation by an operator is not a failure.
     let trouble = node_update.trouble.as_ref().filter(|(code, _)| ![ROLLED_BACK, CANCELLED].contains(&code.as_str()));
     // The summary has the remedy of the failure that ended the update.
@@ -104,7 +104,7 @@ fn node_update(node_update: &ReportedNodeUpdate, context: &NodesContext<'_>) -> 
     }
 }
 
-fn node(node: &NodeProgress, node_updates: &[&ReportedNodeUpdate], context: &NodesContext<'_>) -> Markup {
+fn node(node: &NodeProgress, node_updates: &[&ReportedNodeUpdate], context: &NodesContext<'_>) -> Html {
     let NodesContext { progress, state, .. } = context;
     let became = match (progress.not_running.contains(&node.name), &state.end) {
         (true, Some(_)) => "left down",
@@ -144,7 +144,7 @@ pub fn nodes(
     node_updates: &[ReportedNodeUpdate],
     began: Timestamp,
     now: Timestamp,
-) -> Markup {
+) -> Html {
     if progress.nodes.is_empty() {
         return html! {};
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::annotations::events;
 use super::text::{quotation, remedy, since, words};
@@ -17,7 +17,7 @@ use crate::views::why::PAUSED_BY_APPLY;
 struct ActionRow<'a> {
     at: Timestamp,
     /// The operator and the action, or what the update needed.
-    what: Markup,
+    what: Html,
     /// The operator's reason.
     why: Option<String>,
     /// The reasons why the action was refused, if it was.
@@ -25,14 +25,14 @@ struct ActionRow<'a> {
 }
 
 /// Describes an operator action and returns its reason. Returns `None` for other events.
-pub fn operator_action(recorded: &Recorded, history: &[Recorded]) -> Option<(Markup, Option<String>)> {
+pub fn operator_action(recorded: &Recorded, history: &[Recorded]) -> Option<(Html, Option<String>)> {
     let OperatorAction { action, why, .. } = OperatorAction::of(recorded, history)?;
     let who = origins::of_event(recorded, history)?.full();
     Some((html! { strong { bdi { (who) } } " " bdi { (action) } }, why))
 }
 
 /// Describes a pause or resumption by `apply`. Its `by` only marks it as such, and its reason names the person.
-fn action_of_apply(event: &Event) -> Option<Markup> {
+fn action_of_apply(event: &Event) -> Option<Html> {
     let (by, why, action) = match event {
         Event::PauseRequested(e) => (&e.by, &e.why, "paused"),
         Event::ResumeRequested(e) => (&e.by, &e.why, "resumed"),
@@ -45,7 +45,7 @@ fn action_of_apply(event: &Event) -> Option<Markup> {
 }
 
 /// Describes an event that makes the update wait for an operator. Returns `None` for other events.
-fn wait_for_operator(event: &Event, pause_requested: bool) -> Option<Markup> {
+fn wait_for_operator(event: &Event, pause_requested: bool) -> Option<Html> {
     match event {
         Event::ApprovalAwaited(e) => {
             Some(html! { "The update required approval " (gate_position(e.gate)) ": " (e.detail) })
@@ -108,7 +108,7 @@ fn action_rows(history: &[Recorded]) -> Vec<ActionRow<'_>> {
     rows
 }
 
-pub fn operator_actions(history: &[Recorded], started: Timestamp) -> Markup {
+pub fn operator_actions(history: &[Recorded], started: Timestamp) -> Html {
     let actions = action_rows(history);
     html! {
         section aria-labelledby="decisions" {

@@ -1,7 +1,7 @@
 //! Renders a node update as a list of steps. Each step expands to show its events, their evidence, and what happens if
 //! it fails.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::Value;
 
 use super::node_updates::ReportedNodeUpdate;
@@ -118,7 +118,7 @@ impl StepKind {
     }
 
     /// Describes what happens if this step fails.
-    fn if_it_fails(self, node: &NodeName, state: &State, operation: &Operation) -> Markup {
+    fn if_it_fails(self, node: &NodeName, state: &State, operation: &Operation) -> Html {
         let then = match state.on_failure() {
             OnFailure::RollBackAll if !operation.is_reversible() => "the update fails",
             OnFailure::RollBackNode => "the update fails",
@@ -253,7 +253,7 @@ fn steps<'a>(node_update: &ReportedNodeUpdate, history: &'a History) -> Vec<Repo
 }
 
 /// Renders an event's stored evidence and EC2's response.
-fn evidence(event: &Event) -> Markup {
+fn evidence(event: &Event) -> Html {
     let stored = serde_json::to_value(event).unwrap_or_default();
     let data = &stored["data"];
     let text = |value: &Value, key: &str| value.get(key).and_then(Value::as_str).map(str::to_owned);
@@ -280,7 +280,7 @@ fn evidence(event: &Event) -> Markup {
     }
 }
 
-fn event_item(recorded: &Recorded, history: &History) -> Markup {
+fn event_item(recorded: &Recorded, history: &History) -> Html {
     let line = Line::in_history(recorded, history);
     html! {
         li {
@@ -318,7 +318,7 @@ pub fn step_list(
     state: &State,
     history: &History,
     gaps: &[WorkerGap],
-) -> Markup {
+) -> Html {
     let operation = &history.update().spec().operation;
     let steps = steps(node_update, history);
     let durations = durations(node_update, &steps, gaps);

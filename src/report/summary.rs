@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::nodes::result;
 use super::text::{capitalize, list, moment, quotation, remedy, span};
@@ -94,7 +94,7 @@ fn completed(progress: &Progress, state: &State, cluster: &str) -> String {
 }
 
 /// Describes the request.
-fn request_summary(progress: &Progress, state: &State) -> Markup {
+fn request_summary(progress: &Progress, state: &State) -> Html {
     let only = state.request.as_ref().and_then(|request| request.nodes.as_ref());
     let only: Option<Vec<&str>> = only.map(|nodes| nodes.iter().map(NodeName::as_str).collect());
     html! {
@@ -136,9 +136,9 @@ fn possibly_tagged_instances(history: &[Recorded]) -> Vec<&InstanceId> {
 }
 
 /// The follow-up actions for the operator, most urgent first.
-fn follow_up_actions(account: &UpdateStatus, state: &State, history: &History) -> Vec<Markup> {
+fn follow_up_actions(account: &UpdateStatus, state: &State, history: &History) -> Vec<Html> {
     let progress = &account.progress;
-    let mut actions: Vec<Markup> =
+    let mut actions: Vec<Html> =
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
     let Some(end) = &state.end else {
         actions.extend(actions_while_running(account));
@@ -187,7 +187,7 @@ fn follow_up_actions(account: &UpdateStatus, state: &State, history: &History) -
 }
 
 /// What an update that has not ended is waiting for, and the steps that an operator can take.
-fn actions_while_running(account: &UpdateStatus) -> Vec<Markup> {
+fn actions_while_running(account: &UpdateStatus) -> Vec<Html> {
     let mut actions = Vec::new();
     if let Some(why) = &account.progress.waiting {
         let advice = if account.is_wait_in_steps() { None } else { why.remedy.as_ref() };
@@ -201,7 +201,7 @@ fn actions_while_running(account: &UpdateStatus) -> Vec<Markup> {
 }
 
 /// The nodes that did not fail, but were left with an unexpected type or with side effects.
-fn nodes_to_check(progress: &Progress, history: &History) -> Vec<Markup> {
+fn nodes_to_check(progress: &Progress, history: &History) -> Vec<Html> {
     let mut actions = Vec::new();
     for node in progress.nodes.iter().filter(|node| node.result != NodeResult::Failed) {
         let is_done = matches!(node.result, NodeResult::Updated | NodeResult::Skipped);
@@ -220,7 +220,7 @@ fn nodes_to_check(progress: &Progress, history: &History) -> Vec<Markup> {
 }
 
 /// The commands with which an operator can continue after this end.
-fn next_commands(end: &End, progress: &Progress, state: &State) -> Vec<Markup> {
+fn next_commands(end: &End, progress: &Progress, state: &State) -> Vec<Html> {
     let update = progress.update;
     let changed = state.left_changed().count();
     let is_half_done = changed > 0 && changed < progress.nodes.len();
@@ -248,18 +248,23 @@ fn next_commands(end: &End, progress: &Progress, state: &State) -> Vec<Markup> {
 }
 
 /// The failure of an update that has ended or is on hold, or else that of its last task. The row "Result" has the code.
-fn failure(account: &UpdateStatus) -> Markup {
+fn failure(account: &UpdateStatus) -> Option<Html> {
     let output = |lines: &[String]| html! { @if !lines.is_empty() { pre.output { (lines.join("\n")) } } };
-    match (&account.failure, &account.progress.task_failure) {
-        (Some(failure), _) => html! {
-            @if let Some(cause) = &failure.cause { strong { (capitalize(cause)) } }
-            @if let Some(message) = &failure.ec2_message { p { "EC2 error: " (quotation(message)) } }
-            @for detail in &failure.details { p { (detail) } }
-            (output(&failure.output))
-        },
-        (None, Some(task)) => html! { strong { (capitalize(&task.message)) } (output(&task.output)) },
-        (None, None) => html! {},
+    let Some(failure) = &account.failure else {
+        let task = account.progress.task_failure.as_ref()?;
+        return Some(html! { strong { (capitalize(&task.message)) } (output(&task.output)) });
+    };
+
+    let has_message = failure.cause.is_some() || failure.ec2_message.is_some();
+    if !has_message && failure.details.is_empty() && failure.output.is_empty() {
+        return None;
     }
+    Some(html! {
+        @if let Some(cause) = &failure.cause { strong { (capitalize(cause)) } }
+        @if let Some(message) = &failure.ec2_message { p { "EC2 error: " (quotation(message)) } }
+        @for detail in &failure.details { p { (detail) } }
+        (output(&failure.output))
+    })
 }
 
 /// The lines of the "Notices" row.
@@ -281,7 +286,7 @@ fn early_request(progress: &Progress, began: Timestamp) -> Option<Timestamp> {
 }
 
 /// The update's start, end and duration. The times are repeated in `zone` if it differs from UTC.
-fn when(began: Timestamp, state: &State, history: &History, at: Timestamp, zone: Option<&TimeZone>) -> Markup {
+fn when(began: Timestamp, state: &State, history: &History, at: Timestamp, zone: Option<&TimeZone>) -> Html {
     let ended = if state.end.is_some() { ended_at(history.recorded()) } else { None };
     let seconds = ended.unwrap_or(at).duration_since(began).as_secs_f64();
     let other_zone = zone.filter(|zone| zone.to_offset(began).seconds() != 0);
@@ -302,7 +307,7 @@ pub fn summary(
     history: &History,
     at: Timestamp,
     zone: Option<&TimeZone>,
-) -> Markup {
+) -> Html {
     let progress = &account.progress;
     let began = state.accepted_at.or(state.requested_at);
     let requested_earlier = began.and_then(|began| early_request(progress, began));
@@ -318,7 +323,7 @@ pub fn summary(
         section.summary.asks[awaits_approval].alarm[is_alarm] data-state=(progress.state().word()) {
             h1 { (title) }
             dl {
-                @if !failure.0.is_empty() {
+                @if let Some(failure) = failure {
                     dt { "Failure" }
                     dd { (failure) }
                 }

@@ -1,8 +1,8 @@
 //! Formatting of text, names and times for the report.
 
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, Zoned};
-use maud::{Markup, html};
+use jiff::{Timestamp, ZonedDateTime};
+use maud::{Html, html};
 
 use crate::views::attribution::Attribution;
 use crate::views::plain;
@@ -55,7 +55,7 @@ pub fn capitalize(text: &str) -> String {
 }
 
 /// Renders a remedy. Its only markup is a pair of backticks around code.
-pub fn remedy(text: &str) -> Markup {
+pub fn remedy(text: &str) -> Html {
     let text = capitalize(text);
     let mut rest = text.as_str();
     let mut parts = Vec::new();
@@ -67,25 +67,25 @@ pub fn remedy(text: &str) -> Markup {
 }
 
 /// Renders a user's text as a quotation, preserving line breaks.
-pub fn quotation(words: &str) -> Markup {
+pub fn quotation(words: &str) -> Html {
     html! { q.said { (words) } }
 }
 
 /// Renders who has done something, with the origin unless that confirms their name.
-pub fn who(attribution: Attribution<'_>) -> Markup {
+pub fn who(attribution: Attribution<'_>) -> Html {
     html! { bdi { (attribution.brief()) } }
 }
 
-fn day(at: &Zoned) -> String {
+fn day(at: &ZonedDateTime) -> String {
     at.strftime("%-d %B %Y").to_string()
 }
 
-fn time(at: &Zoned) -> String {
+fn time(at: &ZonedDateTime) -> String {
     at.strftime("%H:%M:%S").to_string()
 }
 
-fn utc(at: Timestamp) -> Zoned {
-    at.to_zoned(TimeZone::UTC)
+fn utc(at: Timestamp) -> ZonedDateTime {
+    at.to_zoned_datetime(TimeZone::UTC)
 }
 
 /// The date in UTC.
@@ -94,27 +94,27 @@ pub fn utc_day(at: Timestamp) -> String {
 }
 
 /// The time of day in UTC.
-pub fn utc_time(at: Timestamp) -> Markup {
+pub fn utc_time(at: Timestamp) -> Html {
     html! { time datetime=(at) { (time(&utc(at))) } }
 }
 
 /// The time of day in UTC, with the date if it differs from that of `began`.
-pub fn since(began: Timestamp, at: Timestamp) -> Markup {
+pub fn since(began: Timestamp, at: Timestamp) -> Html {
     html! { @if utc_day(at) == utc_day(began) { (utc_time(at)) } @else { (moment(at)) } }
 }
 
 /// The date and time in UTC.
-pub fn moment(at: Timestamp) -> Markup {
+pub fn moment(at: Timestamp) -> Html {
     html! { time datetime=(at) { (utc_day(at)) ", " (time(&utc(at))) } }
 }
 
 /// A time range in `zone`. The end includes its date only if that differs from the start's.
-pub fn span(from: Timestamp, to: Option<Timestamp>, zone: &TimeZone) -> Markup {
-    let began = from.to_zoned(zone.clone());
+pub fn span(from: Timestamp, to: Option<Timestamp>, zone: &TimeZone) -> Html {
+    let began = from.to_zoned_datetime(zone.clone());
     html! {
         time datetime=(from) { (day(&began)) ", " (time(&began)) }
         @if let Some(to) = to {
-            @let ended = to.to_zoned(zone.clone());
+            @let ended = to.to_zoned_datetime(zone.clone());
             " to "
             time datetime=(to) { @if day(&ended) != day(&began) { (day(&ended)) ", " } (time(&ended)) }
         }

@@ -1,7 +1,7 @@
 //! The timeline's time axis. Long waits are compressed so that the activity around them stays visible.
 
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 /// The maximum drawn length of a wait, as a fraction of the total active time.
 const WAIT_SHARE: f64 = 0.25;
@@ -109,10 +109,10 @@ impl TimeAxis {
     /// The position and label of each tick, from left to right.
     pub fn marks(&self, zone: &TimeZone) -> Vec<(f64, String)> {
         let step = self.tick_interval();
-        let mut previous_day = self.segments.first().map(|segment| segment.from.to_zoned(zone.clone()).date());
+        let mut previous_day = self.segments.first().map(|segment| segment.from.to_zoned_datetime(zone.clone()).date());
         let mut marks = Vec::new();
         for moment in self.ticks(step, zone) {
-            let local: Zoned = moment.to_zoned(zone.clone());
+            let local: ZonedDateTime = moment.to_zoned_datetime(zone.clone());
             let pattern = if local.second() == 0 && step >= 60 { "%H:%M" } else { "%H:%M:%S" };
             let time = local.strftime(pattern).to_string();
             let is_new_day = previous_day != Some(local.date());

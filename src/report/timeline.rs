@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::annotations::{
     Note, Wait, WaitKind, covered_seconds, later, leads, notes, outage_spans, waits, with_worker_gaps, write_outages,
@@ -76,7 +76,7 @@ fn percent(share: f64) -> String {
 }
 
 impl ChartContext<'_> {
-    fn bar(&self, class: &str, from: Timestamp, to: Timestamp, lane: Lane) -> Markup {
+    fn bar(&self, class: &str, from: Timestamp, to: Timestamp, lane: Lane) -> Html {
         let at = self.axis.at(from);
         let width = (self.axis.at(to) - at).max(MIN_BAR_WIDTH);
         let x = at.min(100.0 - width);
@@ -110,7 +110,7 @@ fn parts(node_update: &ReportedNodeUpdate) -> Vec<Part> {
     parts
 }
 
-fn track(node: &NodeProgress, node_updates: &[&ReportedNodeUpdate], context: &ChartContext<'_>) -> Markup {
+fn track(node: &NodeProgress, node_updates: &[&ReportedNodeUpdate], context: &ChartContext<'_>) -> Html {
     let outages = outage_spans(context.history, Some(&node.name), context.to);
     let is_down = context.progress.not_running.contains(&node.name) && context.progress.waiting.is_none();
     let last_term_end = context.leads.last().map(|(_, _, to)| *to);
@@ -171,7 +171,7 @@ fn row_summary(
     status: &NodeStatus,
     node_updates: &[&ReportedNodeUpdate],
     context: &ChartContext<'_>,
-) -> Markup {
+) -> Html {
     let role = if node.planned_role == Role::ReadOnlyReplica {
         "replica".to_owned()
     } else {
@@ -193,7 +193,7 @@ fn row_summary(
     }
 }
 
-fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup {
+fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Html {
     let is_current = context.progress.current.as_ref() == Some(&node.name);
     let node_updates: Vec<&ReportedNodeUpdate> =
         context.node_updates.iter().filter(|node_update| node_update.node == node.name).collect();
@@ -265,7 +265,7 @@ impl WaitLabel {
 
 /// Renders the numbered note markers, stacked in as many lines as needed. Below them, labels each wait that is wide
 /// enough for a label.
-fn markers(notes: &[Note], waits: &[Wait], axis: &TimeAxis) -> Markup {
+fn markers(notes: &[Note], waits: &[Wait], axis: &TimeAxis) -> Html {
     let markers = place_markers(notes, axis);
     let labels: Vec<WaitLabel> = waits.iter().filter_map(|wait| WaitLabel::of(wait, axis)).collect();
 
@@ -298,7 +298,7 @@ fn class_of(kind: WaitKind) -> &'static str {
 }
 
 /// The background: a band for each wait and a vertical line for each note.
-fn background(waits: &[Wait], notes: &[Note], axis: &TimeAxis) -> Markup {
+fn background(waits: &[Wait], notes: &[Note], axis: &TimeAxis) -> Html {
     html! {
         svg.behind aria-hidden="true" {
             @for wait in waits {
@@ -314,7 +314,7 @@ fn background(waits: &[Wait], notes: &[Note], axis: &TimeAxis) -> Markup {
     }
 }
 
-fn times(axis: &TimeAxis, zone: &TimeZone) -> Markup {
+fn times(axis: &TimeAxis, zone: &TimeZone) -> Html {
     html! {
         div.times {
             p { (zone.iana_name().unwrap_or("local time")) }
@@ -331,7 +331,7 @@ fn times(axis: &TimeAxis, zone: &TimeZone) -> Markup {
 }
 
 /// The legend, limited to the symbols that the chart uses.
-fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup {
+fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Html {
     let drawn: BTreeSet<&str> = context.node_updates.iter().flat_map(parts).map(|part| part.class).collect();
     let parts = [
         ("hand", "selected, in service"),
@@ -363,7 +363,7 @@ fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup 
 
 /// The row for writes. With a write probe, it shows the longest measured gap. Without a probe, it shows the periods in
 /// which writes may have been blocked.
-fn writes(context: &ChartContext<'_>) -> Markup {
+fn writes(context: &ChartContext<'_>) -> Html {
     let unmeasured = context.progress.unmeasured_seconds.map(|gap| format!(", {} not measured", short_seconds(gap)));
     let (label, spans, total) = match &context.progress.writes {
         Some(writes) => {
@@ -399,11 +399,11 @@ pub fn chart(
     at: Timestamp,
     zone: &TimeZone,
     expandable: bool,
-) -> Markup {
+) -> Option<Html> {
     let progress = &account.progress;
-    let Some(from) = state.accepted_at else { return html! {} };
+    let from = state.accepted_at?;
     if progress.nodes.is_empty() {
-        return html! {};
+        return None;
     }
 
     let history = full_history.recorded();
@@ -427,7 +427,7 @@ pub fn chart(
     };
     let axis = &context.axis;
 
-    html! {
+    Some(html! {
         figure.timeline {
             div.field {
                 (background(&waits, &notes, axis))
@@ -440,11 +440,11 @@ pub fn chart(
             ol.notes {
                 @for note in &notes {
                     li.trouble[note.is_trouble] {
-                        time datetime=(note.at) { (note.at.to_zoned(zone.clone()).strftime("%H:%M:%S").to_string()) }
+                        time datetime=(note.at) { (note.at.to_zoned_datetime(zone.clone()).strftime("%H:%M:%S").to_string()) }
                         " " span { (note.description) }
                     }
                 }
             }
         }
-    }
+    })
 }

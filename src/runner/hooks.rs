@@ -22,9 +22,7 @@ pub(super) fn select(hooks: &Hooks, when: AroundNode) -> Option<Run> {
 /// Sends a GET request to a health check URL. Any response other than 2xx is a failure. So is a redirect, which may lead
 /// to a login page, and would disclose the URL's secret there.
 pub(super) async fn check_health(address: &str) -> RunResult {
-    let no_redirects = reqwest::redirect::Policy::none();
-    let client = reqwest::Client::builder().timeout(HEALTH_CHECK_TIMEOUT).redirect(no_redirects).build();
-    let response = match client {
+    let response = match crate::outbound::client(HEALTH_CHECK_TIMEOUT) {
         Ok(client) => client.get(address).send().await,
         Err(error) => Err(error),
     };

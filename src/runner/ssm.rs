@@ -186,7 +186,6 @@ pub(crate) fn is_used_by(command: &ConfiguredCommand) -> bool {
 }
 
 /// Whether a command calls Systems Manager. `replace-root.sh` uses `ssm.sh` only to reach EC2.
-#[cfg(feature = "esdb")]
 pub(crate) fn calls_systems_manager(command: &ConfiguredCommand) -> bool {
     let replaces_root = command.line.iter().any(|word| Path::new(word).ends_with("replace-root.sh"));
     is_used_by(command) && !replaces_root

@@ -65,6 +65,7 @@ pub(super) struct AttentionItem {
     update: Option<UpdateId>,
     /// When it began, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     since: Option<Timestamp>,
 }
 

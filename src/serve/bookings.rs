@@ -31,6 +31,7 @@ pub(super) struct BookingView {
     /// The request in words, such as `resize to m6i.xlarge`.
     what: String,
     /// Its start time or the time of its request, whichever is later.
+    #[cfg_attr(test, schemars(with = "crate::domain::time::TimestampSchema"))]
     due_at: jiff::Timestamp,
     by: Option<String>,
     why: Option<String>,

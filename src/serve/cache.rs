@@ -75,6 +75,7 @@ pub(super) struct Summary {
     pub target_instance_type: Option<InstanceType>,
     pub by: Option<String>,
     pub why: Option<String>,
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub requested_at: Option<jiff::Timestamp>,
     pub seconds: f64,
     pub elections: u32,

@@ -22,6 +22,7 @@ use crate::worker::{Freeze, Thaw};
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct FreezeBody {
     /// The end of the freeze. A thaw request omits it.
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     until: Option<Timestamp>,
     /// The reason, which is shown for every update that the freeze blocks.
     #[serde(default)]

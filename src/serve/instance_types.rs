@@ -18,7 +18,7 @@ use crate::domain::instance::Instance;
 use crate::ports::{Clock, FleetError, Wanted};
 use crate::worker::ClusterHandle;
 
-const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A client that keeps polling never gets to this age, and so never waits.
 const MAX_AGE: Duration = Duration::from_secs(90);

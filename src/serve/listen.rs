@@ -34,7 +34,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const SHORT_STREAM: Duration = Duration::from_secs(1);
 
 /// The minimum interval between warnings about too many connections.
-const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+const WARNING_INTERVAL: Duration = Duration::from_mins(10);
 
 /// Idle timeout of a connection. It must exceed the 60 s for which AWS load balancers and nginx keep idle connections.
 /// Otherwise they can send a request on a connection that this server is closing, and respond with 502.

@@ -53,6 +53,7 @@ pub(super) struct Plan {
     waivable: BTreeSet<String>,
     /// The request's start time.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     not_before: Option<jiff::Timestamp>,
     /// The request's approval gates.
     #[serde(skip_serializing_if = "Vec::is_empty")]

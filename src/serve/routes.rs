@@ -65,17 +65,17 @@ pub(super) fn router(server: Arc<ServerState>) -> Router {
             get(|| async { ([(CONTENT_TYPE, "application/json")], include_str!("openapi.json")) }),
         )
         .route("/api/clusters", get(clusters))
-        .route("/api/clusters/:name/freeze", post(freeze))
-        .route("/api/clusters/:name/thaw", post(thaw))
+        .route("/api/clusters/{name}/freeze", post(freeze))
+        .route("/api/clusters/{name}/thaw", post(thaw))
         .route("/api/plan", post(plan))
         .route("/api/updates", get(updates).post(start))
-        .route("/api/updates/:id", get(update).put(start_as))
-        .route("/api/updates/:id/history", get(history))
-        .route("/api/updates/:id/events", get(follow))
-        .route("/api/updates/:id/report", get(report))
-        .route("/api/updates/:id/retry-plan", post(retry_plan))
-        .route("/api/updates/:id/timeline", get(timeline))
-        .route("/api/updates/:id/:command", post(steer))
+        .route("/api/updates/{id}", get(update).put(start_as))
+        .route("/api/updates/{id}/history", get(history))
+        .route("/api/updates/{id}/events", get(follow))
+        .route("/api/updates/{id}/report", get(report))
+        .route("/api/updates/{id}/retry-plan", post(retry_plan))
+        .route("/api/updates/{id}/timeline", get(timeline))
+        .route("/api/updates/{id}/{command}", post(steer))
         .layer(DefaultBodyLimit::max(MAX_BODY_KIB << 10))
         .route_layer(from_fn_with_state(server.access.clone(), authenticate));
     api.merge(metrics)
@@ -151,8 +151,10 @@ async fn poll_all_nodes(server: &ServerState, max_wait: Duration) -> Vec<(&Clust
 #[serde(rename_all = "camelCase")]
 pub(super) struct Clusters {
     /// The current time on the worker.
+    #[cfg_attr(test, schemars(with = "crate::domain::time::TimestampSchema"))]
     at: Timestamp,
     /// When the update streams were last read. Null if they have not been read yet.
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     read_at: Option<Timestamp>,
     worker: WorkerName,
     version: &'static str,

@@ -47,6 +47,7 @@ pub(super) struct StartBody {
     #[serde(default)]
     waive: Vec<String>,
     /// When the waivers expire.
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     waive_until: Option<jiff::Timestamp>,
     why: Option<String>,
     #[serde(flatten)]

@@ -52,6 +52,7 @@ pub(super) struct UpdateView {
     pausing: bool,
     /// The earliest start time that the request names.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     not_before: Option<jiff::Timestamp>,
     /// Where the update will wait for an approval.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -197,6 +198,7 @@ fn recommended(
 #[serde(rename_all = "camelCase")]
 pub(super) struct EventView {
     pub revision: Revision,
+    #[cfg_attr(test, schemars(with = "crate::domain::time::TimestampSchema"))]
     pub at: jiff::Timestamp,
     #[serde(rename = "type")]
     pub type_name: String,
@@ -224,6 +226,7 @@ impl EventView {
 pub(super) struct OutOfService {
     pub node: NodeName,
     /// The time at which the node was stopped or found down. If that is unknown, the time at which the update ended.
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub since: Option<jiff::Timestamp>,
     /// Whether a worker returns the node to service automatically.
     pub comes_back: bool,

@@ -42,7 +42,7 @@ impl Database {
             let pem = std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
             let certificates = reqwest::Certificate::from_pem_bundle(&pem)?;
             ensure!(!certificates.is_empty(), "{} has no certificate in PEM format", path.display());
-            http = certificates.into_iter().fold(http, reqwest::ClientBuilder::add_root_certificate);
+            http = http.tls_certs_merge(certificates);
             connection += &format!("&tlsCaFile={}", utf8_percent_encode(&path.to_string_lossy(), NON_ALPHANUMERIC));
         }
 

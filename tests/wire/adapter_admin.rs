@@ -1,5 +1,4 @@
 //! Tests of the node admin adapter over real HTTP, against a minimal stub server.
-#![cfg(feature = "esdb")]
 #![expect(clippy::disallowed_methods, reason = "a test measures how long a call took")]
 
 use std::sync::{Arc, Mutex};

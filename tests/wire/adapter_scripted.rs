@@ -231,7 +231,7 @@ async fn child_process() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let app = axum::Router::new()
-        .route_service("/event_store.client.streams.Streams/*method", StreamsServer::new(script.clone()));
+        .route_service("/event_store.client.streams.Streams/{*method}", StreamsServer::new(script.clone()));
     tokio::spawn(async move { axum::serve(listener, app).await.unwrap() });
 
     let log =

@@ -1,5 +1,4 @@
 //! Tests of the event store adapter over real gRPC, against the simulated cluster.
-#![cfg(feature = "esdb")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! Tests of the simulator's AtomPub API. Behaviour that the recordings do not cover follows the server's documentation.
-#![cfg(feature = "esdb")]
 
 use reqwest::{Method, RequestBuilder, Response};
 use serde_json::Value;
@@ -219,7 +218,7 @@ async fn invalid_requests_get_an_error_message() {
 async fn stream_permissions_apply_over_http() {
     let (cluster, ca) = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
     let ca = reqwest::Certificate::from_pem(ca.as_bytes()).expect("a certificate");
-    let http = reqwest::Client::builder().timeout(PATIENCE).tls_built_in_root_certs(false).add_root_certificate(ca);
+    let http = reqwest::Client::builder().timeout(PATIENCE).tls_certs_only([ca]);
     let http = http.build().expect("a client");
     let at = |path: &str| cluster.https(cluster.leader(), path);
     let body = |n| format!("[{}]", event(n));

@@ -1,6 +1,5 @@
 //! Tests of unmodified clients against the simulated cluster: the official Rust client, an HTTP client, and the
 //! official Python and Node.js clients.
-#![cfg(feature = "esdb")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "any unexpected variant fails the test")]
 
 use std::time::Duration;

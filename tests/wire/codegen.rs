@@ -1,5 +1,4 @@
 //! Checks that the generated modules are up to date with `proto/*.proto`.
-#![cfg(feature = "esdb")]
 
 use std::path::Path;
 

@@ -1,5 +1,4 @@
 //! Complete rehearsals, as `rehearse` runs them: with the real adapters over loopback, in real time.
-#![cfg(feature = "esdb")]
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
 //! Checks that a secure simulated cluster responds like the recorded one: TLS, authentication and authorization.
-#![cfg(feature = "esdb")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "any unexpected variant fails the test")]
 
 use std::collections::BTreeMap;
@@ -207,7 +206,7 @@ fn refused(error: &Status) -> Value {
 
 fn client(ca: &str) -> reqwest::Client {
     let ca = reqwest::Certificate::from_pem(ca.as_bytes()).expect("a certificate");
-    let builder = reqwest::Client::builder().tls_built_in_root_certs(false).add_root_certificate(ca);
+    let builder = reqwest::Client::builder().tls_certs_only([ca]);
     builder.timeout(PATIENCE).build().expect("a client")
 }
 

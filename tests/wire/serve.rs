@@ -172,15 +172,6 @@ async fn two_updates() -> (Rig, Rig, Served) {
     (rig, second, served)
 }
 
-/// Converts a route such as `/updates/:id` to OpenAPI's `/updates/{id}`.
-fn to_template(route: &str) -> String {
-    let convert = |part: &str| match part.strip_prefix(':') {
-        Some(parameter) => format!("{{{parameter}}}"),
-        None => part.to_owned(),
-    };
-    route.split('/').map(convert).collect::<Vec<_>>().join("/")
-}
-
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_api_conforms_to_its_openapi_document() {
     let (first, second, mut served) = two_updates().await;
@@ -190,7 +181,7 @@ async fn the_api_conforms_to_its_openapi_document() {
 
     // The document lists exactly the routes in the source code.
     let routes = include_str!("../../src/serve/routes.rs").split(".route(").skip(1);
-    let served_at: BTreeSet<String> = routes.filter_map(|rest| rest.split('"').nth(1)).map(to_template).collect();
+    let served_at: BTreeSet<String> = routes.filter_map(|rest| rest.split('"').nth(1)).map(str::to_owned).collect();
     let documented: BTreeSet<String> = document.0["paths"].as_object().unwrap().keys().cloned().collect();
     assert_eq!(documented, served_at);
 

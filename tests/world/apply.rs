@@ -2,15 +2,12 @@
 //! results are judged against the simulated instances. `tests/program/apply.rs` sends real signals.
 
 mod bookings;
-#[cfg(feature = "esdb")]
 mod countdowns;
 mod exits;
 mod jobs;
 mod members_down;
-#[cfg(feature = "esdb")]
 mod next_steps;
 mod restored_copy;
-#[cfg(feature = "esdb")]
 mod steps;
 mod unfinished;
 
@@ -205,13 +202,11 @@ impl Fixture {
     }
 
     /// What `status` shows a minute from now.
-    #[cfg(feature = "esdb")]
     async fn later_status(&self) -> esdb_rollout::views::trouble::UpdateStatus {
         sleep(Duration::from_secs(60)).await;
         self.status().await
     }
 
-    #[cfg(feature = "esdb")]
     async fn status(&self) -> esdb_rollout::views::trouble::UpdateStatus {
         let Rig { log, clock, update, .. } = &self.rig;
         esdb_rollout::cli::heard::observe(&**log, &**clock, &Config::default(), *update).await.unwrap().status(&**clock)
@@ -539,7 +534,6 @@ async fn other_requests_are_left_to_a_standing_worker() {
     assert_eq!(stream.count("WorkerAssigned"), 1);
 }
 
-#[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_a_kill_with_a_node_down_the_one_next_command_is_recover() {
     let mut fixture = Fixture::new(vec![]).await;

@@ -54,7 +54,11 @@ const LAYERS: &[Layer] = &[
     layer("exit", &["domain", "event", "plan", "lifecycle", "update", "foreground"]),
     layer("config", &["domain", "esdb", "store"]),
     pure("iam", &["domain"]),
-    layer("runner", &["domain", "event", "plan", "lifecycle", "update", "views", "ports", "worker", "config"]),
+    layer("outbound", &[]),
+    layer(
+        "runner",
+        &["domain", "event", "plan", "lifecycle", "update", "views", "ports", "worker", "config", "outbound"],
+    ),
     layer("report", &["domain", "event", "plan", "lifecycle", "update", "views"]),
     layer(
         "notify",
@@ -71,6 +75,7 @@ const LAYERS: &[Layer] = &[
             "store",
             "worker",
             "config",
+            "outbound",
             "app",
         ],
     ),

@@ -1,5 +1,4 @@
 //! Origins in the outputs, and a cluster's audit trail.
-#![cfg(feature = "esdb")]
 
 use std::sync::Arc;
 use std::time::Duration;

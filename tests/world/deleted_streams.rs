@@ -1,5 +1,4 @@
 //! The commands after an operator has deleted the streams of ended updates.
-#![cfg(feature = "esdb")]
 
 use std::time::Duration;
 

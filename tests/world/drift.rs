@@ -1,6 +1,5 @@
 //! Tests that an update reports drift with the types that the simulated instances really have, wherever it shows its
 //! result.
-#![cfg(feature = "esdb")]
 
 use std::sync::Arc;
 use std::time::Duration;

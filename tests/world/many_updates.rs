@@ -1,5 +1,4 @@
 //! `status` and `list` do not slow down as updates accumulate behind a request that waits. The audit trail is linear.
-#![cfg(feature = "esdb")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

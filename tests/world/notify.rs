@@ -1,6 +1,5 @@
 //! Tests of notifications during whole updates in virtual time, including receivers that hang and workers that crash
 //! around each delivery.
-#![cfg(feature = "esdb")]
 
 mod bookings;
 mod denials;

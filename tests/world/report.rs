@@ -1,5 +1,4 @@
 //! Tests of the HTML report and the history rows, using recorded updates: content, completeness and escaping.
-#![cfg(feature = "esdb")]
 
 mod status;
 mod takeover;

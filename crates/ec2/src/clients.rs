@@ -36,7 +36,7 @@ const READ_TRIES: u32 = 3;
 /// The SDK's initial backoff between read attempts, which doubles and has jitter.
 const READ_RETRY_AFTER: Duration = Duration::from_millis(200);
 /// The lifetime of the credentials of `role_arn`. Every role allows it.
-pub(super) const ROLE_SESSION: Duration = Duration::from_secs(3600);
+pub(super) const ROLE_SESSION: Duration = Duration::from_hours(1);
 /// CloudTrail shows it as `app/esdb-rollout` in the user agent.
 const APP_NAME: &str = "esdb-rollout";
 /// The environment variable that overrides the endpoint for EC2 only.

@@ -16,16 +16,16 @@ use tokio::sync::watch;
 use super::credentials_error::Unavailable;
 
 /// A longer load is reported as a failure. This allows for a person who types a password or an MFA code.
-const LOAD_TIME: Duration = Duration::from_secs(120);
+const LOAD_TIME: Duration = Duration::from_mins(2);
 /// How long a call waits for a load, which continues after the call has failed. It is less than any attempt's timeout.
 const CALL_WAITS: Duration = Duration::from_secs(3);
 /// The renewal begins this long before the expiry, or after half of a shorter lifetime.
-const RENEW_BEFORE: Duration = Duration::from_secs(15 * 60);
+const RENEW_BEFORE: Duration = Duration::from_mins(15);
 /// The minimum interval between loads, because missing or rejected credentials are rarely replaced immediately.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// AWS's sources return the same credentials until five minutes before their expiry at the latest. A source that does
 /// so later caches them until they expire, or has no others.
-const REPLACED_BEFORE: Duration = Duration::from_secs(4 * 60);
+const REPLACED_BEFORE: Duration = Duration::from_mins(4);
 
 /// Why the credentials may not be replaced in time.
 pub(super) enum RenewalProblem {

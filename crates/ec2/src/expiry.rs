@@ -66,7 +66,7 @@ impl Ec2Fleet {
     pub async fn credentials_expiry(&self) -> Option<CredentialsExpiry> {
         let expiry = expiry_of(&self.clients.own).await?;
         if let CredentialsExpiry::Fixed(Some(at)) = expiry
-            && wall_clock() > std::time::SystemTime::from(at)
+            && Timestamp::try_from(wall_clock()).is_ok_and(|now| now > at)
             && let Err(error) = self.check_credentials().await
         {
             tracing::debug!(%error, "the credentials do not work after their stated expiry");

@@ -103,8 +103,7 @@ impl StoreClients {
 
     /// Whether the node responds with the opposite TLS setting. The request carries no data and no credentials.
     pub(super) async fn has_tls_mismatch(&self, node: &Address) -> bool {
-        let client =
-            self.settings.builder(TLS_CHECK_TIMEOUT).danger_accept_invalid_certs(true).tls_built_in_root_certs(false);
+        let client = self.settings.builder(TLS_CHECK_TIMEOUT).tls_danger_accept_invalid_certs(true).tls_certs_only([]);
         let Ok(client) = client.http1_only().build() else { return false };
 
         let scheme = if self.settings.tls { "http" } else { "https" };
@@ -131,15 +130,16 @@ impl HttpSettings {
     }
 
     fn make(&self, number: u64, connect_time: &ConnectTime) -> Result<ClientPair, ClientConfigError> {
-        let builder =
-            || connect_time.measure(self.builder(self.time_out)).https_only(self.tls).tls_built_in_root_certs(false);
+        let builder = || connect_time.measure(self.builder(self.time_out)).https_only(self.tls).tls_certs_only([]);
         let (http, grpc) = match (self.tls, self.verify) {
             (true, true) => {
                 let verification =
                     Verification::new(tls::roots(self.ca_file.as_deref())?, self.cluster_dns.as_deref())?;
                 (verification.http1(builder()), verification.http2(builder()))
             }
-            (true, false) => (builder().danger_accept_invalid_certs(true), builder().danger_accept_invalid_certs(true)),
+            (true, false) => {
+                (builder().tls_danger_accept_invalid_certs(true), builder().tls_danger_accept_invalid_certs(true))
+            }
             (false, _) => (builder(), builder().http2_prior_knowledge()),
         };
 

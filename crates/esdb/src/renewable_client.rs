@@ -266,7 +266,7 @@ mod tests {
         let hung = generation.run(soon, |_| std::future::pending::<eventstore::Result<()>>()).await;
         assert!(matches!(hung, Err(Fault::TimedOut)));
         // The panic ends the call, however long a busy machine takes to start it.
-        let never = Instant::now() + Duration::from_secs(3600);
+        let never = Instant::now() + Duration::from_hours(1);
         let panicked = generation.run(never, |_| async { std::panic::resume_unwind(Box::new("as the crate does")) });
         let panicked: Result<(), Fault> = panicked.await;
         assert!(matches!(panicked, Err(Fault::Panicked)));

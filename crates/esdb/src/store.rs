@@ -53,7 +53,7 @@ const ATTEMPTS_PER_CLIENT: u32 = 5;
 /// either stop within half a second, or last so long that the caller must handle the wait.
 const DENIED_TRIES: u32 = 4;
 /// How long a denial of `$all` is returned without a call, because each denial is a warning in the server's log.
-const LOG_DENIAL_KEPT: Duration = Duration::from_secs(10 * 60);
+const LOG_DENIAL_KEPT: Duration = Duration::from_mins(10);
 /// The number of events per page of [`EventLog::read_back`]: typically 0.5 MB, which fits well within one attempt.
 const PAGE: usize = 500;
 /// A page ends early after this many bytes, or after `PAGE_TIME`, because events can be megabytes each.

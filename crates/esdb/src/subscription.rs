@@ -41,7 +41,7 @@ const QUEUE: usize = 64;
 /// The number of events that the server scans between checkpoints. A reconnect scans up to this many again, which
 /// takes milliseconds.
 const WINDOW: u32 = 500;
-const DENIAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+const DENIAL_LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// What a subscription delivers, and where its next attempt starts.
 #[derive(Clone, Debug, PartialEq, Eq)]

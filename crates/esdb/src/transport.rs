@@ -78,7 +78,7 @@ impl TransportProbe {
         Ok(Self {
             verifying: verifying(None)?,
             verifying_cluster_dns: cluster_dns.map(|name| verifying(Some(name))).transpose()?,
-            unverifying: build(Client::builder().danger_accept_invalid_certs(true).tls_built_in_root_certs(false))?,
+            unverifying: build(Client::builder().tls_danger_accept_invalid_certs(true).tls_certs_only([]))?,
         })
     }
 

@@ -59,7 +59,7 @@ impl Verification {
     fn apply(&self, builder: reqwest::ClientBuilder, protocols: &[&str]) -> reqwest::ClientBuilder {
         let mut config = self.0.clone();
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
-        builder.use_preconfigured_tls(config)
+        builder.tls_backend_preconfigured(config)
     }
 }
 

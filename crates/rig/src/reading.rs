@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::{Rig, Snapshot};
 
 /// The longest wait for an event.
-const EVENT_TIMEOUT: Duration = Duration::from_secs(3600);
+const EVENT_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// The interval between the reads of that wait, and between the attempts of one read.
 const READ_INTERVAL: Duration = Duration::from_millis(100);

@@ -18,6 +18,7 @@ use crate::views::quoted;
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Freeze {
     /// When the freeze expires.
+    #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
     pub until: Timestamp,
     /// The user who requested the freeze.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -50,7 +51,7 @@ impl Freeze {
     /// Describes the freeze for operators, with the command that ends it.
     pub fn told(&self, cluster: &ClusterName, now: Timestamp) -> String {
         let who = self.attribution.as_deref().or(self.by.as_deref()).unwrap_or("an unknown user");
-        let until = date(&self.until.to_zoned(TimeZone::UTC), now);
+        let until = date(&self.until.to_zoned_datetime(TimeZone::UTC), now);
         let why = self.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         let name = quoted(cluster.as_str());
         format!("{who} froze {cluster} until {until}{why}; to end the freeze: `esdb-rollout thaw --cluster {name}`")

@@ -13,7 +13,7 @@ use crate::lease::{Elders, LEASE};
 use crate::ports::{EventLog, ReadError, StoredEvent};
 
 /// A worker that has been silent for this long no longer counts as a standing worker.
-const RETIRED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+const RETIRED_AFTER: Duration = Duration::from_hours(24);
 
 /// A worker's last heartbeat.
 #[derive(Clone, Debug)]

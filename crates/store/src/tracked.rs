@@ -114,7 +114,7 @@ impl Tracked {
         let earliest = request.not_before.map_or(now, |start| start.max(now));
         let start = match &request.window {
             Some(window) if !is_open(window, earliest) => next_opening(window, earliest)?,
-            Some(_) | None => earliest.to_zoned(TimeZone::UTC),
+            Some(_) | None => earliest.to_zoned_datetime(TimeZone::UTC),
         };
         Some(in_words(&start, now))
     }

@@ -99,7 +99,7 @@ pub(super) fn router() -> Router<Node> {
     Router::new()
         .route("/users", post(create).fallback(not_simulated))
         .route("/users/", post(create).fallback(not_simulated))
-        .route("/users/:login", get(read).put(change).fallback(others))
+        .route("/users/{login}", get(read).put(change).fallback(others))
 }
 
 /// Returns an account. `$current` stands for the caller's.

@@ -44,13 +44,13 @@ pub(super) fn router() -> Router<Node> {
     };
     let stream = post(append).merge(delete(remove)).merge(get(feed::head));
     Router::new()
-        .route("/streams/:stream", stream.fallback(others(STREAM)))
-        .route("/streams/:stream/incoming/:id", post(append_incoming).fallback(others(INCOMING)))
-        .route("/streams/:stream/metadata", post(append_metadata).get(event::metadata).fallback(others(OF_METADATA)))
-        .route("/streams/:stream/:event", get(event::event).fallback(others(PAGE)))
-        .route("/streams/:stream/:event/:count", get(feed::backward).fallback(others(PAGE)))
-        .route("/streams/:stream/:event/backward/:count", get(feed::backward).fallback(others(PAGE)))
-        .route("/streams/:stream/:event/forward/:count", get(feed::forward).fallback(others(PAGE)))
+        .route("/streams/{stream}", stream.fallback(others(STREAM)))
+        .route("/streams/{stream}/incoming/{id}", post(append_incoming).fallback(others(INCOMING)))
+        .route("/streams/{stream}/metadata", post(append_metadata).get(event::metadata).fallback(others(OF_METADATA)))
+        .route("/streams/{stream}/{event}", get(event::event).fallback(others(PAGE)))
+        .route("/streams/{stream}/{event}/{count}", get(feed::backward).fallback(others(PAGE)))
+        .route("/streams/{stream}/{event}/backward/{count}", get(feed::backward).fallback(others(PAGE)))
+        .route("/streams/{stream}/{event}/forward/{count}", get(feed::forward).fallback(others(PAGE)))
 }
 
 /// An error or redirect response.

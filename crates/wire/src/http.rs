@@ -44,7 +44,7 @@ pub(super) fn router(node: Node) -> Router {
         .route("/stats/replication", get(replication).fallback(allow("GET, GET, OPTIONS")))
         .route("/subscriptions", get(subscriptions).fallback(allow(GET)))
         .merge(accounts::router())
-        .route("/admin/node/priority/:priority", post(priority).fallback(allow(POST)))
+        .route("/admin/node/priority/{priority}", post(priority).fallback(allow(POST)))
         .route("/admin/node/resign", post(resign).fallback(allow(POST)))
         .merge(scavenge::router())
         .route("/admin/shutdown", post(shutdown).fallback(allow(POST)))

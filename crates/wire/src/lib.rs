@@ -282,11 +282,11 @@ fn router(node: Node) -> Router {
     #[cfg(feature = "projections")]
     let router = router.merge(projections::router(node.clone()));
     router
-        .route_service("/event_store.client.streams.Streams/*method", streams)
-        .route_service("/event_store.client.gossip.Gossip/*method", GossipServer::new(node.clone()))
-        .route_service("/event_store.client.operations.Operations/*method", OperationsServer::new(node.clone()))
+        .route_service("/event_store.client.streams.Streams/{*method}", streams)
+        .route_service("/event_store.client.gossip.Gossip/{*method}", GossipServer::new(node.clone()))
+        .route_service("/event_store.client.operations.Operations/{*method}", OperationsServer::new(node.clone()))
         .route_service(
-            "/event_store.client.server_features.ServerFeatures/*method",
+            "/event_store.client.server_features.ServerFeatures/{*method}",
             ServerFeaturesServer::new(node.clone()),
         )
         .layer(axum::middleware::from_fn_with_state(node.clone(), users::guard))

@@ -102,8 +102,8 @@ async fn write(world: &SimWorld, Emission { id, event }: Emission) {
 
 /// The service, and `GET /projection/{name}/query?config=yes`.
 pub(super) fn router(node: Node) -> Router {
-    Router::new().route("/projection/:name/query", get(query)).with_state(node.clone()).route_service(
-        "/event_store.client.projections.Projections/*method",
+    Router::new().route("/projection/{name}/query", get(query)).with_state(node.clone()).route_service(
+        "/event_store.client.projections.Projections/{*method}",
         projections_server::ProjectionsServer::new(node),
     )
 }

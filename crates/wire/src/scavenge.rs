@@ -31,7 +31,7 @@ pub(super) fn router() -> Router<Node> {
         .route("/admin/scavenge", post(start).fallback(allow(POST)))
         .route("/admin/scavenge/current", get(current).delete(stop_named("current")).fallback(allow(DELETE_OR_GET)))
         .route("/admin/scavenge/last", get(last).delete(stop_named("last")).fallback(allow(DELETE)))
-        .route("/admin/scavenge/:id", delete(stop).fallback(allow(DELETE)))
+        .route("/admin/scavenge/{id}", delete(stop).fallback(allow(DELETE)))
         .route("/auto-scavenge/enabled", get(auto_scavenge_enabled))
         .route("/auto-scavenge/status", get(auto_scavenge_status))
 }

@@ -26,7 +26,7 @@ pub struct Terms {
 
 impl Terms {
     /// The default time to wait for a declared restart.
-    pub const RESTART_WAIT: Duration = Duration::from_secs(600);
+    pub const RESTART_WAIT: Duration = Duration::from_mins(10);
 
     /// Settings for a command with timeout `limit`. `restarts` declares that it restarts the node's process.
     pub fn new(limit: Duration, restarts: bool) -> Self {

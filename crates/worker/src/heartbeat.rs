@@ -22,10 +22,10 @@ use crate::store::last_error::LastError;
 use crate::store::locks::lock_own;
 
 /// How often the heartbeat stream's lock is checked, because an operator may run `init` while the worker is running.
-const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The interval after the lock was denied twice in a row. Each denial is a warning in the server's log.
-const DENIED_LOCK_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const DENIED_LOCK_INTERVAL: Duration = Duration::from_hours(1);
 
 /// Write failures that last this long count as an outage. Shorter ones are assumed to be leader elections.
 const OUTAGE_AFTER: Duration = Duration::from_secs(30);

@@ -426,7 +426,7 @@ struct HeartbeatStatus {
 struct OffsetClock(Arc<dyn Clock>);
 
 /// The offset of [`OffsetClock`]. It is longer than any wait that another process may have started earlier.
-const CLOCK_OFFSET: std::time::Duration = std::time::Duration::from_secs(3600);
+const CLOCK_OFFSET: std::time::Duration = std::time::Duration::from_hours(1);
 
 impl Clock for OffsetClock {
     fn now(&self) -> Moment {

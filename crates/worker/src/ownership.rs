@@ -22,7 +22,7 @@ use crate::{ClusterHandle, WorkerError};
 const FIRST_RESULT_WAIT: Duration = Duration::from_secs(5);
 
 /// A check that hangs is started again after this time, which exceeds the timeouts of its calls.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
+const CHECK_TIMEOUT: Duration = Duration::from_mins(2);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 

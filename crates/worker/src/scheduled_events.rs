@@ -52,7 +52,7 @@ impl AwsEvent {
             _ => "perform maintenance on",
         };
         let when = self.not_before.map(|at| {
-            let start = date(&at.to_zoned(TimeZone::UTC), now);
+            let start = date(&at.to_zoned_datetime(TimeZone::UTC), now);
             if at > now { format!(", not before {start}") } else { format!(" at any moment (due since {start})") }
         });
         format!("AWS will {action} the instance of {} ({}){}", self.node, self.instance, when.unwrap_or_default())

@@ -19,7 +19,7 @@ use crate::plan::may_scale_down;
 use crate::ports::NodeError;
 
 /// The lifetime of the reservations in a dry run. It matters only if an endpoint executes the dry run by mistake.
-const DRY_RUN_LIFETIME: Duration = Duration::from_secs(3600);
+const DRY_RUN_LIFETIME: Duration = Duration::from_hours(1);
 
 /// Queries the nodes and EC2. Returns `None` if the survey is incomplete or rejects the request. An EC2 error is added
 /// to `survey`, so that the survey is repeated or the request is rejected.

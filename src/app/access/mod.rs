@@ -5,10 +5,8 @@ mod acl;
 pub(crate) mod check;
 pub(crate) mod grant;
 mod policy;
-#[cfg(feature = "esdb")]
 pub(crate) mod restrict;
 mod rules;
-#[cfg(feature = "esdb")]
 pub(crate) mod verify;
 
 use std::fmt;
@@ -115,7 +113,6 @@ impl Need {
     }
 
     /// Whether planning alone requires it: `plan` reads ordinary streams.
-    #[cfg(feature = "esdb")]
     pub fn is_used_by_plan(&self) -> bool {
         self.permission == Permission::Read
     }

@@ -66,7 +66,6 @@ impl Policies {
 
     /// Gives the operators every permission on these streams, and leaves other users only their read access. Returns
     /// whether that needed a change.
-    #[cfg(feature = "esdb")]
     pub fn restrict(&mut self, streams: &Streams) -> bool {
         use crate::codec::access::{LOCKED_PERMISSIONS, OPERATORS};
 

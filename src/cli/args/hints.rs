@@ -41,7 +41,6 @@ const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
     (&["check", "preview", "dry-run", "diff"], "`plan` runs the preflight checks and shows what an update would do"),
     (&["serve", "server", "daemon", "agent"], "`worker` runs the process that executes updates"),
     (&["install", "prepare"], "`init` initialises the event store"),
-    #[cfg(feature = "esdb")]
     (
         &["demo", "simulate", "try"],
         "`rehearse` runs an update on a simulated cluster; `sim --shell` serves such a cluster to try commands against",
@@ -140,7 +139,7 @@ fn has_option(command: &Command, long: &str) -> bool {
     command.get_arguments().any(|option| option.get_long() == Some(long))
 }
 
-#[cfg(all(test, feature = "esdb"))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::cli::command_line::CommandLine;

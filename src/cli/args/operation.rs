@@ -70,7 +70,7 @@ pub struct SafeguardArgs {
 
 /// Parses the value of `--max-write-gap`.
 pub(crate) fn gap(text: &str) -> Result<Duration, String> {
-    let allowed = Duration::from_millis(100)..=Duration::from_secs(3600);
+    let allowed = Duration::from_millis(100)..=Duration::from_hours(1);
     match duration(text.trim()) {
         Ok(gap) if allowed.contains(&gap) => Ok(gap),
         _ => Err("expected a duration from 100ms to 1h, such as 5s".to_owned()),

@@ -1,9 +1,7 @@
 //! The option `--output`, and the description of the JSON that several subcommands print.
 
-#[cfg(feature = "esdb")]
 use clap::Args;
 
-#[cfg(feature = "esdb")]
 use crate::cli::output::format::Output;
 
 /// The description of `--output json` in `--help`.
@@ -24,7 +22,6 @@ queued, scheduled, running, waiting, paused, parked, completed, failed, cancelle
 It accounts for a pause or resume that no worker has read yet, which the field paused does not.";
 
 /// The output options of the `projections` subcommands.
-#[cfg(feature = "esdb")]
 #[derive(Args, Debug)]
 pub struct OutputArgs {
     /// Output format; json prints one projection per line

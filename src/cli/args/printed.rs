@@ -74,14 +74,9 @@ prop_compose! {
 fn parse(command: &str) -> UpdateRequested {
     let shell = std::process::Command::new("sh").args(["-c", &format!(r"printf '%s\0' {command}")]).output().unwrap();
     let words = String::from_utf8(shell.stdout).unwrap();
-    let mut words = Vec::from_iter(words.split_terminator('\0'));
-    // Without the AWS client there is no `apply`. `start` has the same options.
-    if !cfg!(feature = "esdb") {
-        words[1] = "start";
-    }
+    let words = Vec::from_iter(words.split_terminator('\0'));
     let (request, operation) = match CommandLine::read_from(words).unwrap_or_else(|e| panic!("{command}\n{e}")).command
     {
-        #[cfg(feature = "esdb")]
         CliCommand::Apply(args) => (args.request, args.operation),
         CliCommand::Start(args) => (args.request, args.operation),
         other => panic!("{other:?}"),

@@ -2,7 +2,6 @@
 
 use clap::Args;
 
-#[cfg(feature = "esdb")]
 use crate::app::failure::Failure;
 use crate::cli::output::log_format::LogFormat;
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT, default_worker_name};
@@ -66,7 +65,6 @@ impl WorkerArgs {
 }
 
 /// The value of `--own-instance` from the environment, for `plan`, which does not have that option.
-#[cfg(feature = "esdb")]
 pub(crate) fn own_instance_from_environment() -> Result<Option<InstanceId>, Failure> {
     let value = std::env::var("ESDB_ROLLOUT_OWN_INSTANCE").unwrap_or_default();
     let id = crate::config::text::unquoted(&value);

@@ -1,6 +1,5 @@
 //! `freeze` and `thaw`: set and end a change freeze, which blocks every update of a cluster before its next node.
 
-#[cfg(feature = "esdb")]
 pub(crate) mod clock;
 
 use clap::Args;

@@ -61,7 +61,7 @@ fn start_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
         return now.checked_sub(span.abs()).map_err(|_| "that duration is too long".to_owned());
     }
     if let Ok(date) = jiff::civil::Date::strptime("%F", text)
-        && let Ok(midnight) = date.to_zoned(TimeZone::UTC)
+        && let Ok(midnight) = date.to_zoned_datetime(TimeZone::UTC)
     {
         return Ok(midnight.timestamp());
     }

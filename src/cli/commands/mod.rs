@@ -1,32 +1,23 @@
 //! The subcommands, each with its own options. Only `apply` combines others.
 
-#[cfg(feature = "esdb")]
 pub(super) mod admin_commands;
 pub mod apply;
-#[cfg(feature = "esdb")]
 pub(super) mod completions;
-#[cfg(feature = "esdb")]
 pub(super) mod doctor;
 pub mod freeze;
 pub(super) mod grant;
 pub mod history;
 pub mod init;
 pub mod list;
-#[cfg(feature = "esdb")]
 pub(super) mod nodes;
-#[cfg(feature = "esdb")]
 pub mod notify;
 pub mod plan;
-#[cfg(feature = "esdb")]
 pub(super) mod policy;
 pub mod probe;
-#[cfg(feature = "esdb")]
 pub mod projections;
 pub mod rehearse;
 pub mod report;
-#[cfg(feature = "esdb")]
 pub(super) mod setup;
-#[cfg(feature = "esdb")]
 pub mod sim;
 pub mod start;
 pub mod status;

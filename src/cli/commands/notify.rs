@@ -120,7 +120,6 @@ fn selected_channels<'a>(names: &[&'a str], requested: &[String]) -> Result<Vec<
 type WorkerResponses = (BTreeSet<WorkerName>, Vec<TrialOutcome>);
 
 /// Requests that the running workers send the test message.
-#[cfg(feature = "esdb")]
 async fn send_from_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) -> Result<WorkerResponses, String> {
     use crate::app::first_write::{candidates, to_store};
     use crate::codec::Writer;
@@ -138,12 +137,6 @@ async fn send_from_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) 
         incarnation: Incarnation(crate::app::names::fresh_id()),
     };
     crate::notify::ask_workers(&log, clock, &writer, wanted.iter().map(|name| (*name).to_owned()).collect()).await
-}
-
-/// A build without the EC2 adapter has no workers.
-#[cfg(not(feature = "esdb"))]
-async fn send_from_workers(_: &Config, _: &dyn Clock, _: &[&str]) -> Result<WorkerResponses, String> {
-    Ok(WorkerResponses::default())
 }
 
 /// Explains why this command sends the message instead of a worker.

@@ -221,7 +221,7 @@ fn failure(error: RehearsalError) -> Failure {
     }
 }
 
-#[cfg(all(test, feature = "esdb"))]
+#[cfg(test)]
 mod tests {
     use super::*;
     use crate::cli::command_line::{CliCommand, CommandLine};

@@ -27,7 +27,7 @@ use crate::sim::wire::Hardening;
 use crate::views::quoted;
 
 /// How far ahead a simulated instance retirement is scheduled.
-const RETIREMENT_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
+const RETIREMENT_NOTICE: Duration = Duration::from_hours(168);
 
 /// Options of `sim`.
 #[derive(Args, Debug)]

@@ -1,6 +1,5 @@
 //! `status`: prints the state of a cluster as it is now, and then the status of an update.
 
-#[cfg(feature = "esdb")]
 pub(crate) mod clusters;
 
 use std::sync::atomic::{AtomicBool, Ordering};

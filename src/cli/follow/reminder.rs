@@ -8,7 +8,7 @@ use crate::views::screen::Text;
 use crate::views::trouble::UpdateStatus;
 
 /// CircleCI and Travis CI allow ten minutes without output.
-const INTERVAL: Duration = Duration::from_secs(120);
+const INTERVAL: Duration = Duration::from_mins(2);
 
 #[derive(Default)]
 pub(super) struct Reminder {

@@ -111,7 +111,6 @@ pub(crate) fn identity(file: impl AsFd) -> Option<(u64, u64)> {
 }
 
 /// Hands all further output to threads. If stdout and stderr are one file, they share a thread, which keeps the order.
-#[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only `apply` detaches"))]
 pub(crate) fn detach() -> io::Result<()> {
     let stderr = Queue::start()?;
     let stdout = if identity(io::stdout()) == identity(io::stderr()) { stderr.clone() } else { Queue::start()? };
@@ -121,7 +120,6 @@ pub(crate) fn detach() -> io::Result<()> {
 
 /// Waits until everything is written, and makes further output synchronous. If a reader has stalled, gives up and stays
 /// detached, so that the process can still exit.
-#[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only `apply` detaches"))]
 pub(crate) async fn attach() {
     let Some(queues) = detached_queues().clone() else { return };
 

@@ -67,7 +67,6 @@ pub struct Keyboard(Arc<File>);
 
 impl Keyboard {
     /// Returns `None` in a script, a pipeline, a background job or CI.
-    #[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the full program asks"))]
     pub fn detect() -> Option<Self> {
         let has_terminals = io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
         if !has_terminals || std::env::var_os("CI").is_some() || !leads_the_foreground() {
@@ -102,7 +101,6 @@ impl Keyboard {
     }
 
     /// Discards what has been typed, so that it neither prevents a question nor reaches the shell.
-    #[cfg(feature = "esdb")]
     pub fn discard_input(&self) {
         if leads_the_foreground()
             && let Err(error) = tcflush(&self.0, QueueSelector::IFlush)
@@ -123,7 +121,6 @@ impl Keyboard {
     }
 
     /// Asks a question that the command can succeed without. `if_unanswered` announces what it does then.
-    #[cfg(feature = "esdb")]
     pub async fn offer(&self, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
         self.ask_within(OFFER_LIMIT, context, question, if_unanswered).await
     }

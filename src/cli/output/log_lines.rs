@@ -22,7 +22,6 @@ pub const OF_WORKERS: &str = "info,eventstore=off,aws_config=warn";
 
 /// The default filter for `apply`. The progress display already shows the recorded events, but it cannot show that a
 /// node was started while the event store was unavailable.
-#[cfg(feature = "esdb")]
 pub(crate) const OF_APPLY: &str =
     "esdb_rollout=error,esdb_rollout_worker::driver::logging=off,esdb_rollout_worker::guard=warn";
 

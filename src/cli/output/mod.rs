@@ -8,7 +8,6 @@ pub(super) mod format;
 pub(super) mod keyboard;
 pub(super) mod log_format;
 pub mod log_lines;
-#[cfg(feature = "esdb")]
 pub(super) mod node_check;
 pub(super) mod print;
 pub(super) mod printed_commands;

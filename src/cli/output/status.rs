@@ -21,7 +21,6 @@ pub(crate) fn expect_offers(offers_to_run: bool) {
 /// Whether a person has typed this command, and can answer the question of the next one.
 static HAS_KEYBOARD: AtomicBool = AtomicBool::new(false);
 
-#[cfg(feature = "esdb")]
 pub(crate) fn expect_questions(has_keyboard: bool) {
     HAS_KEYBOARD.store(has_keyboard, Ordering::Relaxed);
 }

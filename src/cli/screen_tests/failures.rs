@@ -208,7 +208,7 @@ fn a_failed_command_that_may_restart_its_node_says_when_the_update_fails() {
     event(&mut events, "TaskEnded")["data"]["restartPending"] = pending;
 
     let history = history(&events);
-    let until = (history.state().last_at.unwrap() + Duration::from_secs(600)).strftime("%H:%M:%S UTC").to_string();
+    let until = (history.state().last_at.unwrap() + Duration::from_mins(10)).strftime("%H:%M:%S UTC").to_string();
     let text = polled(&events, &[]).to_string();
     assert!(text.contains(&format!("the update fails only once esdb-1 has restarted, or at {until}")), "{text}");
 }

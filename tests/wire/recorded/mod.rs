@@ -1,6 +1,5 @@
 //! Checks that the simulator responds like real clusters with three voters and a read-only replica, as recorded in
 //! `tests/fixtures/recorded/`. `tests/support/recorded.rs` lists the exceptions with their reasons.
-#![cfg(feature = "esdb")]
 #![allow(clippy::wildcard_enum_match_arm, reason = "any unexpected variant fails the test")]
 
 mod access;

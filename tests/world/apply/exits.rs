@@ -227,7 +227,6 @@ async fn recover_succeeds_only_once_a_failing_cleanup_has_run() {
     fixture.assert_nothing_is_left().await;
 }
 
-#[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
     use esdb_rollout::event::RollbackRequested;
@@ -253,7 +252,6 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
     fixture.assert_all_running();
 }
 
-#[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_status_accounts_for_commands_that_no_process_has_read() {

@@ -130,7 +130,6 @@ async fn cancel_and_another_apply_finish_a_resize_whose_voter_was_replaced() {
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
 }
 
-#[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     use esdb_rollout::event::{ResumeRequested, RollbackRequested};
@@ -181,7 +180,6 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     assert!(!shown.contains("was down for"), "{shown}");
 }
 
-#[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_its_node() {
     let (fixture, _) = Fixture::without_capacity().await;
@@ -196,7 +194,6 @@ async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_it
     assert_eq!(next_command(&shown.status.steps), Some("esdb-rollout apply --recover --cluster prod"), "{shown}");
 }
 
-#[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_approval_or_pause_is_not_given_as_the_cause_of_an_outage() {
     let fixture = Fixture::new(vec![]).await;

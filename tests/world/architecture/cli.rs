@@ -4,7 +4,7 @@ use super::*;
 
 /// From top to bottom. A module may import from its own row and from the later ones.
 const ROWS: [&[&str]; 10] = [
-    &["dispatch", "first_look"],
+    &["dispatch"],
     &["command_line"],
     &["commands"],
     &["follow"],

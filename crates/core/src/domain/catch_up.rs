@@ -21,7 +21,7 @@ const SAMPLES_KEPT: usize = 450;
 
 /// A leader that has not been observed leading for this long is forgotten, because its epoch may never have reached
 /// another node.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(60);
+const FORGOTTEN_AFTER: Duration = Duration::from_mins(1);
 
 /// The number of consecutive gossip refreshes within the lag limit that count as caught up. A single refresh may be
 /// within the limit by chance, and two may come from the same gossip round.
@@ -683,7 +683,7 @@ mod tests {
             let mut samples = VecDeque::new();
             push(&mut samples, 1, Moment::default(), true);
             push(&mut samples, 2, Moment(apart), true);
-            let late = Moment(Duration::from_secs(60));
+            let late = Moment(Duration::from_mins(1));
             assert_eq!(behind(&samples, 1, late), Some(Behind::By(late.since(Moment(known)))));
         }
     }

@@ -15,6 +15,7 @@ stored! {
         /// The update that found the loss.
         update: UpdateId,
         /// When the loss was recorded.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         at: jiff::Timestamp,
     }
 
@@ -26,6 +27,7 @@ stored! {
         /// The update that could not verify its data.
         update: UpdateId,
         /// When that was recorded.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         at: jiff::Timestamp,
     }
 }

@@ -18,7 +18,7 @@ pub const USE_THE_ACCOUNT: &str = "set the cluster's `aws.profile` or `aws.role_
 pub const SET_THE_CLOCK: &str = "synchronize the clock, on Linux with `sudo timedatectl set-ntp true`";
 
 /// A larger difference is an error of the clock. A `Date` header is exact only to a second, plus the response time.
-const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_secs(60);
+const CLOCK_TOLERANCE: SignedDuration = SignedDuration::from_mins(1);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Environment {

@@ -26,6 +26,12 @@ impl Moment {
     }
 }
 
+/// The schema of a [`jiff::Timestamp`], for which `schemars` has none.
+#[cfg(feature = "schema")]
+#[derive(schemars::JsonSchema)]
+#[schemars(inline, transparent, description = "", extend("format" = "date-time"))]
+pub struct TimestampSchema(pub String);
+
 /// Formats a duration: `90 s`, `20 min`, `3 h 5 min`.
 pub fn lasting(time: Duration) -> String {
     let seconds = time.as_secs();

@@ -14,6 +14,7 @@ stored! {
         /// The longest wait for an acknowledgement, in seconds.
         longest_gap_seconds: f64,
         /// When the write with the longest wait was first sent.
+        #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
         longest_gap_since?: jiff::Timestamp,
         /// The number of calls that failed after several attempts.
         errors: u64,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 /// A median is taken over this time, unless the canary's duration is shorter.
-const MEDIAN_OVER: Duration = Duration::from_secs(60);
+const MEDIAN_OVER: Duration = Duration::from_mins(1);
 
 /// The options of a canary.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

@@ -32,6 +32,7 @@ with_requester! {
         gates?: Vec<Gate>,
         /// The earliest start time. Until then, the request is a booking, which blocks no other update. An update that
         /// this one supersedes is cancelled without waiting for that time.
+        #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
         not_before?: jiff::Timestamp,
         /// The maintenance window. Nodes are taken out of service only while it is open.
         window?: Window,
@@ -81,6 +82,7 @@ macro_rules! answers {
             /// The node that the command applies to.
             node?: NodeName,
             /// The expiry time.
+            #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
             until?: jiff::Timestamp,
         }
     )* } };

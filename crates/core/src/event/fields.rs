@@ -162,7 +162,7 @@ pub fn intended_command(type_name: &str) -> Option<&'static str> {
 }
 
 /// A name without case and separators.
-fn letters(name: &str) -> Vec<char> {
+fn letters(name: &str) -> String {
     name.to_lowercase().chars().filter(|c| c.is_alphanumeric()).collect()
 }
 
@@ -171,17 +171,6 @@ fn letters(name: &str) -> Vec<char> {
 fn resembles(name: &str, known: &str) -> bool {
     let name = letters(name);
     let known = letters(known);
-
-    // Only the letters between the common prefix and the common suffix differ.
-    let prefix = name.iter().zip(&known).take_while(|(a, b)| a == b).count();
-    let suffix = name[prefix..].iter().rev().zip(known[prefix..].iter().rev()).take_while(|(a, b)| a == b).count();
-    let typed = &name[prefix..name.len() - suffix];
-    let meant = &known[prefix..known.len() - suffix];
-
-    match (typed, meant) {
-        ([], []) => true,
-        _ if known.len() < TYPO_FROM_LETTERS => false,
-        ([a, b], [c, d]) => a == d && b == c,
-        _ => typed.len().max(meant.len()) == 1,
-    }
+    let allowed_typos = if known.chars().count() < TYPO_FROM_LETTERS { 0 } else { 1 };
+    strsim::osa_distance(&name, &known) <= allowed_typos
 }

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use croner::Cron;
 use croner::parser::{CronParser, Seconds};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
-use jiff::{SignedDuration, Timestamp, Zoned};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 use crate::domain::reason::Code;
 use crate::domain::words::count;
@@ -58,17 +58,17 @@ pub fn is_open(window: &Window, now: Timestamp) -> bool {
     let Ok(openings) = openings(window) else { return false };
     let Some(zone) = zone(window) else { return false };
 
-    let local = now.to_zoned(zone);
+    let local = now.to_zoned_datetime(zone);
     let last_opening = openings.iter().filter_map(|cron| cron.find_previous_occurrence(&local, true).ok()).max();
     let duration = SignedDuration::from_mins(i64::from(window.minutes.min(MINUTES_MAX)));
     last_opening.is_some_and(|at| now.duration_since(at.timestamp()) < duration)
 }
 
 /// The next opening after `now`, in the window's time zone. `None` if it never opens again.
-pub fn next_opening(window: &Window, now: Timestamp) -> Option<Zoned> {
+pub fn next_opening(window: &Window, now: Timestamp) -> Option<ZonedDateTime> {
     let openings = openings(window).ok()?;
     let zone = zone(window)?;
-    next(&openings, &now.to_zoned(zone))
+    next(&openings, &now.to_zoned_datetime(zone))
 }
 
 /// A message with the next opening of a closed window. `None` if the window is open or never opens again.
@@ -81,7 +81,7 @@ pub fn closed(window: &Window, now: Timestamp) -> Option<String> {
 }
 
 /// Formats a future time: `Sat 26 Dec 02:00 (Europe/Madrid), in 5 days`.
-pub fn in_words(at: &Zoned, now: Timestamp) -> String {
+pub fn in_words(at: &ZonedDateTime, now: Timestamp) -> String {
     let minutes = at.timestamp().duration_since(now).as_secs_f64() / 60.0;
     let ahead = match minutes {
         ..99.5 => count(minutes.ceil().max(1.0) as usize, "minute"),
@@ -92,17 +92,17 @@ pub fn in_words(at: &Zoned, now: Timestamp) -> String {
 }
 
 /// Like [`in_words`], without the relative time, which soon becomes outdated.
-pub fn date(at: &Zoned, now: Timestamp) -> String {
-    let is_this_year = at.year() == now.to_zoned(at.time_zone().clone()).year();
+pub fn date(at: &ZonedDateTime, now: Timestamp) -> String {
+    let is_this_year = at.year() == now.to_zoned_datetime(at.time_zone().clone()).year();
     at.strftime(if is_this_year { "%a %-d %b %H:%M (%Q)" } else { "%a %-d %b %Y %H:%M (%Q)" }).to_string()
 }
 
-fn next(openings: &[Cron], now: &Zoned) -> Option<Zoned> {
+fn next(openings: &[Cron], now: &ZonedDateTime) -> Option<ZonedDateTime> {
     openings.iter().filter_map(|cron| cron.find_next_occurrence(now, false).ok()).min()
 }
 
 fn never_opens(openings: &[Cron]) -> bool {
-    next(openings, &Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC)).is_none()
+    next(openings, &Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC)).is_none()
 }
 
 /// A pattern and its openings.

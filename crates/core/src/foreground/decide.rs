@@ -21,17 +21,17 @@ use crate::update::Update;
 
 /// How long the event store may be unavailable. It may be the cluster that is being updated, but no election takes this
 /// long.
-const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+const OUTAGE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The same while a node is down. The event store may need that node for its quorum, so this is long enough for a
 /// recovery start and for the server to boot.
-const OUTAGE_TIMEOUT_WITH_NODE_DOWN: Duration = Duration::from_secs(10 * 60);
+const OUTAGE_TIMEOUT_WITH_NODE_DOWN: Duration = Duration::from_mins(10);
 
 /// The same after an interrupt. By then EC2 reports any stop that was requested before the outage.
 const OUTAGE_TIMEOUT_WHEN_ENDING: Duration = Duration::from_secs(30);
 
 /// How long an exit for an interrupt or an operator waits for cleanups, once every node is in service.
-const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
+const CLEANUP_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// How long an exit waits for a new request to be admitted, so that the next `apply` finds it.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);

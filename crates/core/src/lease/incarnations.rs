@@ -77,7 +77,7 @@ mod tests {
         let silent = |n| previous.silent_for(incarnation(n)).map(|d| d.as_secs());
         assert_eq!([0, 1, 2, 3, 4].map(silent), [Some(21), Some(14), Some(7), Some(0), None]);
         // The event store may have been unavailable for an hour.
-        previous.passed(Duration::from_secs(3600));
+        previous.passed(Duration::from_hours(1));
         assert_eq!(previous.silent_for(incarnation(3)), Some(Duration::from_secs(10)));
         previous.beat(incarnation(0));
         assert_eq!(previous.silent_for(incarnation(0)), Some(Duration::ZERO), "the incarnation is alive");

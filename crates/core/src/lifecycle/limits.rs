@@ -33,18 +33,18 @@ pub const TAKE_OVER_QUIET: Duration = ACT_WINDOW.saturating_add(EC2_CALL_TIMEOUT
 
 /// The timeout from StopInstances to `stopped`. EC2 forces a stop after a few minutes if the OS does not shut down. A
 /// host fault takes longer, and needs AWS Support.
-pub const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub const STOP_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// The timeout from StartInstances to `running`. EC2 takes at most a minute unless the host is faulty.
-pub const START_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+pub const START_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// The timeout from `running` to the node's first response. Verifying chunks and rebuilding the index of a large
 /// database takes minutes.
-pub const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+pub const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_mins(20);
 
 /// The maximum time that the hold tag keeps an instance stopped. It lets an operator run a command or two, and is short
 /// because a voter is down meanwhile.
-pub const HELD_MAX: Duration = Duration::from_secs(10 * 60);
+pub const HELD_MAX: Duration = Duration::from_mins(10);
 
 /// How many times a supervisor may restart a node after the node has rejoined. A log truncation takes one restart, or
 /// two from version 24.6 on.
@@ -52,7 +52,7 @@ pub const SUPERVISED_STARTS: usize = 3;
 
 /// How long a node may make no progress while catching up. Building the index or verifying replicated data can show no
 /// progress for minutes.
-pub const CATCH_UP_STALL: Duration = Duration::from_secs(10 * 60);
+pub const CATCH_UP_STALL: Duration = Duration::from_mins(10);
 
 /// The timeout of one resignation. In measurements, roles settled after a median of 1.5 s, with outliers of 7.6 s and
 /// 16.8 s.
@@ -90,7 +90,7 @@ pub const CAPACITY_RETRY_AFTER: Duration = Duration::from_secs(20);
 
 /// The maximum backoff between starts with the last type. A voter is down, and capacity or a permission can return at
 /// any time.
-pub const START_RETRY_MAX: Duration = Duration::from_secs(5 * 60);
+pub const START_RETRY_MAX: Duration = Duration::from_mins(5);
 
 /// The maximum number of restarts to restore the original type of a node that does not rejoin. The second one covers a
 /// passing fault. Each is followed by a wait of [`FIRST_ANSWER_TIMEOUT`], so a third would delay the alert beyond an
@@ -99,11 +99,11 @@ pub(crate) const ROLLBACK_RESTARTS_MAX: usize = 2;
 
 /// How long a condition that normally clears within seconds may last before it is recorded as a delay. The longest
 /// measured election took 17 s.
-pub const LASTING: Duration = Duration::from_secs(60);
+pub const LASTING: Duration = Duration::from_mins(1);
 
 /// How long a delay may last while the current node is out of service before the update parks and alerts. This is far
 /// longer than any measured delay that cleared by itself, but does not leave a node down all night without an alert.
-pub const DELAY_CALLS_AFTER: Duration = Duration::from_secs(10 * 60);
+pub const DELAY_CALLS_AFTER: Duration = Duration::from_mins(10);
 
 /// How long a node must be unresponsive to count as down rather than slow: three consecutive call timeouts.
 pub const SILENT_FOR: Duration = crate::domain::watch::DOWN_AFTER;
@@ -111,24 +111,24 @@ pub const SILENT_FOR: Duration = crate::domain::watch::DOWN_AFTER;
 /// How long a voter must have been up, after a restart outside this update, before the next voter is stopped. This is
 /// longer than a node's usual downtime. A process that crashes every few minutes therefore crashes before the stop, not
 /// while another voter is down.
-pub const RESTART_REST: Duration = Duration::from_secs(5 * 60);
+pub const RESTART_REST: Duration = Duration::from_mins(5);
 
 /// How long a delay may last while every node is in service before the update parks and alerts. No transient problem
 /// lasts this long.
-pub const HOLD_CALLS_AFTER: Duration = Duration::from_secs(60 * 60);
+pub const HOLD_CALLS_AFTER: Duration = Duration::from_hours(1);
 
 /// How long a transient problem may keep the current node down before the update parks and alerts. An alert may wake an
 /// operator, so this allows for throttling and a brief lack of capacity. A permanent problem alerts at once.
-pub const PERSON_AFTER: Duration = Duration::from_secs(2 * 60);
+pub const PERSON_AFTER: Duration = Duration::from_mins(2);
 
 /// How long the next node waits, still in service, after EC2 had no capacity for its type in its zone. Other tools
 /// assume the same duration for a capacity shortage.
-pub const CAPACITY_COOLS: Duration = Duration::from_secs(3 * 60);
+pub const CAPACITY_COOLS: Duration = Duration::from_mins(3);
 
 /// How long a capacity shortage of a type in a zone is remembered. During that time, the request's fallback types are
 /// tried first in that zone, because a failed start keeps a voter down for almost a minute. The value exceeds the time
 /// to update all nodes of a cluster.
-pub const CAPACITY_REMEMBERED: Duration = Duration::from_secs(60 * 60);
+pub const CAPACITY_REMEMBERED: Duration = Duration::from_hours(1);
 
 /// How long EC2 may fail to describe the instances before that is recorded as a delay. Two consecutive describe calls
 /// have timed out by then. No node in service is changed meanwhile.
@@ -144,15 +144,15 @@ pub const RECOVERY_START_AFTER: Duration = Duration::from_secs(10);
 
 /// Like [`RECOVERY_START_AFTER`], for a worker that does not hold the lease. The longer wait gives the lease holder time for
 /// several attempts of its own.
-pub const RECOVERY_START_AFTER_REPLACEMENT: Duration = Duration::from_secs(60);
+pub const RECOVERY_START_AFTER_REPLACEMENT: Duration = Duration::from_mins(1);
 
 /// How long appends must have failed before a recovery start is made while the event store still has a leader. This
 /// covers a denied user, and a hung volume on a node whose sockets still work. Leader changes do not reset the timer.
 /// The longest measured write outage was an election.
-pub const RECOVERY_START_AFTER_APPENDS_FAIL: Duration = Duration::from_secs(60);
+pub const RECOVERY_START_AFTER_APPENDS_FAIL: Duration = Duration::from_mins(1);
 
 /// How long the nodes and EC2 have to respond to the preflight inspection before the request is rejected.
-pub const SURVEY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const SURVEY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The maximum age of EC2's description of an instance before a tag write, a stop or a recovery start. It bounds the
 /// time in which two installations can miss each other's changes.
@@ -164,7 +164,7 @@ pub const FENCE_APART: Duration = Duration::from_secs(1);
 
 /// How long to wait for another update's tag to be removed. A node update takes minutes, or about half an hour with a
 /// slow catch-up.
-pub const FENCE_PATIENCE: Duration = Duration::from_secs(30 * 60);
+pub const FENCE_PATIENCE: Duration = Duration::from_mins(30);
 
 /// The maximum number of attempts to remove the tag. A leftover tag does not affect the database, so an operator can
 /// remove it later.
@@ -173,7 +173,7 @@ pub const UNTAG_TRIES_MAX: u32 = 5;
 /// How long to wait for EC2 to describe an instance. The description is needed either to confirm that the tag is gone,
 /// or to report in the final event whether the instance is running. Equal to [`PERSON_AFTER`], after which a fault is
 /// not considered transient.
-pub const FENCE_UNSEEN_MAX: Duration = Duration::from_secs(2 * 60);
+pub const FENCE_UNSEEN_MAX: Duration = Duration::from_mins(2);
 
 /// Adds jitter to a backoff: the result is between 75% and 125% of `after`.
 ///

@@ -419,7 +419,7 @@ mod tests {
     use super::*;
     use crate::world::tests::config;
 
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
 
     /// Suspends `processes`, disrupts the first node, repairs it, and resumes. Returns whether the node was terminated
     /// before the resume, and whether it was by the end.

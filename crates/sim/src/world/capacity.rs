@@ -14,7 +14,7 @@ use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::InstanceState;
 
 /// How long EC2 lists a failed reservation.
-const FAILED_LISTED_FOR: Duration = Duration::from_secs(3600);
+const FAILED_LISTED_FOR: Duration = Duration::from_hours(1);
 
 /// EC2 ends a reservation at most this long after its end date. The simulation always takes the full time.
 const ENDS_WITHIN: SignedDuration = SignedDuration::from_hours(1);

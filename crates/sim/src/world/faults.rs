@@ -9,14 +9,14 @@ use super::ec2::architecture;
 use crate::model::{Fault, WorldConfig};
 
 /// How long EC2 has no capacity at all. This outlasts all retries before the worker sends an alert.
-const NO_CAPACITY: Duration = Duration::from_secs(5 * 60);
+const NO_CAPACITY: Duration = Duration::from_mins(5);
 
 /// How long EC2 rejects credentials. This outlasts the delay before the worker sends an alert.
-const NO_CREDENTIALS: Duration = Duration::from_secs(3 * 60);
+const NO_CREDENTIALS: Duration = Duration::from_mins(3);
 
 /// How long other voters freeze or their volumes hang. The worker considers the event store lost after 10 s without a
 /// leader or a minute without an append.
-const FROZEN: Duration = Duration::from_secs(2 * 60);
+const FROZEN: Duration = Duration::from_mins(2);
 
 /// How long a volume stalls: long enough for writers to notice, but not for the event store to be considered lost.
 const STALLED: Duration = Duration::from_secs(20);
@@ -27,7 +27,7 @@ const SLOW_FLUSH_INTERVAL: Duration = Duration::from_secs(12);
 
 /// How long a volume stays slow. This covers an instance's stop plus one minute of late appends, after which the worker
 /// considers the event store lost.
-const SLOW_VOLUME: Duration = Duration::from_secs(4 * 60);
+const SLOW_VOLUME: Duration = Duration::from_mins(4);
 
 /// The time from an instance's `running` state until the worker selects the next node, as set by the worker's checks.
 const NEXT_NODE_DELAY: Duration = Duration::from_secs(8);

@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// `GossipTimeoutMs`.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(2500);
 /// `DeadMemberRemovalPeriodSec`.
-const RETENTION: Duration = Duration::from_secs(1800);
+const RETENTION: Duration = Duration::from_mins(30);
 
 fn signed(position: u64) -> i64 {
     i64::try_from(position).unwrap_or(i64::MAX)

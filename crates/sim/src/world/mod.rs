@@ -89,7 +89,7 @@ impl World {
         let seed = config.seed;
         let mut world = World {
             epoch_seconds: EPOCH_SECONDS,
-            ran_before: Duration::from_secs(30 * 24 * 60 * 60),
+            ran_before: Duration::from_hours(720),
             now: Duration::ZERO,
             queue: BTreeMap::new(),
             scheduled: 0,

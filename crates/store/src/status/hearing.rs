@@ -16,7 +16,7 @@ use crate::views::trouble::{LiveObservations, Restarts};
 const CONFIRMED_AFTER: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_secs(2));
 
 /// A restarted worker takes over its own update within this time, if it does so at all.
-const SELF_TAKEOVER_TIMEOUT: Duration = Duration::from_secs(60);
+const SELF_TAKEOVER_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The latest heartbeat in a worker's stream.
 #[derive(Clone, Debug)]
@@ -182,13 +182,13 @@ impl Hearing {
 }
 
 /// Only restarts within this period are counted.
-const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(10 * 60);
+const CRASH_LOOP_WINDOW: Duration = Duration::from_mins(10);
 
 /// This many restarts are a crash loop rather than a deployment.
 const CRASH_LOOP_RESTARTS: usize = 5;
 
 /// A process that ran for longer than this is considered stable.
-const STABLE_UPTIME: Duration = Duration::from_secs(60);
+const STABLE_UPTIME: Duration = Duration::from_mins(1);
 
 /// Detects a crash loop from the previous incarnations that a worker's latest heartbeat lists.
 fn crash_loop(elders: &Elders) -> Option<Restarts> {
@@ -248,7 +248,7 @@ mod tests {
     fn a_worker_that_sends_heartbeats_is_alive_despite_clock_skew() {
         let mut hearing = hearing();
         for second in 0..60 {
-            hearing.read(holder_beat(second / 5), Duration::from_secs(3600), at(second));
+            hearing.read(holder_beat(second / 5), Duration::from_hours(1), at(second));
             assert_eq!(hearing.silent(at(second)), None, "after {second} s");
         }
         assert!(hearing.silent(at(60 + LEASE.as_secs())).is_some());
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn an_old_heartbeat_is_reported_only_after_confirmation() {
-        let old = Duration::from_secs(300);
+        let old = Duration::from_mins(5);
         let mut hearing = hearing();
         hearing.read(holder_beat(3), old, at(0));
         assert!(hearing.in_doubt(at(6)) && hearing.silent(at(6)).is_none());
@@ -295,7 +295,7 @@ mod tests {
     #[test]
     fn a_store_outage_resets_the_timer() {
         let mut hearing = hearing();
-        hearing.read(holder_beat(3), Duration::from_secs(300), at(0));
+        hearing.read(holder_beat(3), Duration::from_mins(5), at(0));
         hearing.read_failed(at(30));
         assert_eq!(hearing.silent(at(49)), None);
         hearing.read(holder_beat(3), Duration::from_secs(330), at(49));

@@ -23,9 +23,11 @@ pub struct Trouble {
     pub node: Option<NodeName>,
     /// When the update took the node out of service.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub since: Option<Timestamp>,
     /// When the instance start is next retried. While a retry is in progress, this time is not in the future.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub next_try: Option<Timestamp>,
     /// The cause and the remedy.
     #[serde(flatten)]

@@ -41,6 +41,7 @@ pub struct Member {
     pub restart_expected: bool,
     /// Since when it has been down, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub since: Option<Timestamp>,
     /// Whether it may have gone down before `since`, when nothing was watching.
     #[serde(skip_serializing_if = "std::ops::Not::not")]

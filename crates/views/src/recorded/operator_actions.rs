@@ -17,6 +17,7 @@ const SHOWN: usize = 5;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OperatorAction {
+    #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
     pub at: Timestamp,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,

@@ -15,6 +15,7 @@ use crate::text::attribution::{Attribution, brief_origin};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Takeover {
+    #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
     pub at: Timestamp,
     /// Who ran that process, such as `bob (login ops, on desk)`.
     pub attribution: String,

@@ -52,6 +52,7 @@ pub struct LiveWaiver {
     /// The operator's reason.
     pub why: Option<String>,
     /// When the waiver expires.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub until: Option<jiff::Timestamp>,
 }
 
@@ -121,6 +122,7 @@ pub struct Progress {
     /// The requester's reason.
     pub why: Option<String>,
     /// When the update was requested.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub requested_at: Option<jiff::Timestamp>,
     /// Seconds from acceptance to the end of the update, or to now.
     pub seconds: f64,
@@ -206,6 +208,7 @@ pub struct Progress {
     pub seconds_left: Option<f64>,
     /// When the update ended.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub(crate) ended_at: Option<jiff::Timestamp>,
     /// The disk space that a scavenge has reclaimed on all nodes, if every run reported it.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -18,7 +18,7 @@ use crate::{Shared, WakeUp, Worker, WorkerError};
 const PAUSE_PER_CLUSTER: Duration = Duration::from_millis(5);
 
 /// How often queued updates are checked, because a worker with different limits may have started one.
-const QUEUED_POLL_INTERVAL: Duration = Duration::from_secs(60);
+const QUEUED_POLL_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Wakes a driver for each admitted update within the concurrency limit. The driver starts or resumes the update. If
 /// the update has finished, the driver releases its cluster instead. An update beyond the limit gets a driver only if

@@ -13,7 +13,7 @@ use crate::store::freeze::frozen;
 use crate::update::booking::Booking;
 
 /// The longest sleep of a booking, because the wall clock may be set, or the machine may sleep, meanwhile.
-const LONGEST_SLEEP: Duration = Duration::from_secs(60);
+const LONGEST_SLEEP: Duration = Duration::from_mins(1);
 
 /// The time until the booking is due, or else until its limit has passed.
 pub(super) fn next_change(booking: Booking<'_>, now: Timestamp) -> Duration {

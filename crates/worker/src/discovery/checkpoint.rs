@@ -18,14 +18,14 @@ use crate::{HeartbeatStatus, Worker};
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The minimum interval between checkpoint writes while only unrelated events arrive, however fast the log grows.
-const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
+const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The volume of unrelated events that justifies a checkpoint write. A restarted worker reads this much in about a
 /// second. Heartbeats also grow the log: one worker writes this much in a week.
 const IDLE_CHECKPOINT_BYTES: u64 = 64 << 20;
 
 /// How often the names of retired workers are dropped.
-const PRUNE_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+const PRUNE_INTERVAL: Duration = Duration::from_hours(24);
 
 /// The maximum number of workers that the checkpoint names. The newest are kept.
 const MAX_WORKERS: usize = 100;

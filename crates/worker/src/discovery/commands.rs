@@ -42,10 +42,10 @@ const MAX_BLOCKING_TIME: Duration = Duration::from_secs(10);
 
 /// How long a command is retried while its stream is denied. That allows for an operator to restore the permission. The
 /// checkpoint holds the command meanwhile, so the time is limited.
-const DENIAL_RETRIED_FOR: Duration = Duration::from_secs(60 * 60);
+const DENIAL_RETRIED_FOR: Duration = Duration::from_hours(1);
 
 /// How often a waiting request is read if `$all` announces its events. It does not announce a deletion.
-const ANNOUNCED_POLL_INTERVAL: Duration = Duration::from_secs(60 * 60);
+const ANNOUNCED_POLL_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The outcome of one attempt to process a command.
 enum CommandProgress {

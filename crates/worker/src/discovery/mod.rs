@@ -47,10 +47,10 @@ pub(super) use self::store_failure::{GracePeriod, StoreFailure};
 const ADMISSION_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval between rounds while nothing happens. It limits the delay after a subscription has missed a request.
-const IDLE_ROUND_INTERVAL: Duration = Duration::from_secs(60);
+const IDLE_ROUND_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The delay before a denied call is repeated, because each denial is a warning in the server's log.
-const DENIED_RETRY_DELAY: Duration = Duration::from_secs(10 * 60);
+const DENIED_RETRY_DELAY: Duration = Duration::from_mins(10);
 
 /// The maximum number of processed entries that are remembered. A miss costs one extra read.
 const MAX_REMEMBERED: usize = 10_000;

@@ -47,7 +47,7 @@ impl From<EncodeError> for StoreFailure {
 }
 
 /// How long to retry when the event store denies access or does not return an expected event.
-const GRACE_PERIOD: Duration = Duration::from_secs(60);
+const GRACE_PERIOD: Duration = Duration::from_mins(1);
 
 /// Tracks the grace period for such failures, from the first one.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use crate::lifecycle::state::{Recorded, State};
 
 /// How long an unacknowledged event is tracked. An event that is not stored by then never will be, because the event
 /// store has changed leader in the meantime. The limit bounds memory, as an outage can last for days.
-const REMEMBERED_FOR: Duration = Duration::from_secs(60 * 60);
+const REMEMBERED_FOR: Duration = Duration::from_hours(1);
 
 /// This process's open intent and unacknowledged events.
 #[derive(Debug, Default)]

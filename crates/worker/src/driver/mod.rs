@@ -43,7 +43,7 @@ use crate::update::{Decision, Inputs, Signals, Update};
 const READ_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The polling interval for an update that is scheduled for later, if `$all` wakes its driver at a command.
-const SCHEDULED_READ_INTERVAL: Duration = Duration::from_secs(60);
+const SCHEDULED_READ_INTERVAL: Duration = Duration::from_mins(1);
 
 /// That interval in an event store with users.
 const SCHEDULED_READ_INTERVAL_WITH_USERS: Duration = Duration::from_secs(5);

@@ -114,7 +114,6 @@ pub struct ApplyArgs {
 
 impl ApplyArgs {
     /// The options with which a control command runs its update, including those from the environment.
-    #[cfg(feature = "esdb")]
     pub(crate) fn offered(update: UpdateId, asked: ByAndWhy) -> Result<Self, clap::Error> {
         let command = crate::cli::args::parsing::customise(Self::augment_args(Command::new("apply")));
         let matches = command.try_get_matches_from(["apply"])?;

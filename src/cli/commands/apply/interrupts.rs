@@ -34,7 +34,6 @@ pub enum Interrupt {
 
 impl Interrupt {
     /// Whether the signal did not come from a keyboard, so that nobody may read the last output.
-    #[cfg(feature = "esdb")]
     pub(crate) fn is_unattended(self) -> bool {
         matches!(self, Self::Pause(TERMINATED | CLOSED_TERMINAL))
     }

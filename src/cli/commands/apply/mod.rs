@@ -528,7 +528,6 @@ impl Apply<'_> {
 }
 
 /// Waits until the notifications are sent that are due at the exit, because no worker may follow.
-#[cfg(feature = "esdb")]
 pub(crate) async fn await_notifications(sending: impl Future, interrupts: &tokio::sync::watch::Receiver<Interrupt>) {
     const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
     let message = format!("sending notifications, for up to {} s", TIMEOUT.as_secs());

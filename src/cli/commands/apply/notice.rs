@@ -53,7 +53,6 @@ pub(super) fn if_interrupted(operation: &Operation, form: Form) -> String {
 
 /// The expiry of temporary AWS credentials that cannot be renewed, if it is known.
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(feature = "esdb"), allow(dead_code, reason = "only the EC2 adapter reports it"))]
 pub(crate) struct Expiry(pub Option<Timestamp>);
 
 /// Estimates when an update ends, given each remaining node's predicted time out of service, in seconds.
@@ -84,7 +83,7 @@ fn estimated_start(request: &UpdateRequested, now: Timestamp) -> Timestamp {
 
 /// Returns a warning if the credentials may expire before `end`.
 pub(super) fn credentials_warning(expiry: Expiry, end: Timestamp, now: Timestamp) -> Option<String> {
-    let time = |at: Timestamp| date(&at.to_zoned(TimeZone::UTC), now);
+    let time = |at: Timestamp| date(&at.to_zoned_datetime(TimeZone::UTC), now);
     let expires = match expiry.0 {
         Some(at) if at > end => return None,
         Some(at) => format!("expire at {}", time(at)),

@@ -37,7 +37,7 @@ struct ClusterRow<'a> {
 impl ClusterRow<'_> {
     fn cells(&self, now: Timestamp) -> Vec<Text> {
         let freeze = match &self.freeze {
-            Ok(Some(freeze)) => format!("until {}", date(&freeze.until.to_zoned(TimeZone::UTC), now)),
+            Ok(Some(freeze)) => format!("until {}", date(&freeze.until.to_zoned_datetime(TimeZone::UTC), now)),
             Ok(None) => "no".to_owned(),
             Err(_) => UNKNOWN.to_owned(),
         };

@@ -307,7 +307,6 @@ async fn report_follow_up(
 /// How far the request of a retry has come.
 #[derive(Clone, Copy)]
 pub(super) enum RetryStage {
-    #[cfg(feature = "esdb")]
     NotStored,
     Stored(UpdateId),
     PickedUp(UpdateId),
@@ -323,7 +322,6 @@ pub(super) fn start_without_waiting(resolved: &Resolved, follow_up: &FollowUp, s
     match stage {
         RetryStage::PickedUp(update) => screen.push(format!("{apply} --supersede {update}")),
         RetryStage::Stored(update) => screen.push_all([format!("esdb-rollout cancel {update}"), apply]),
-        #[cfg(feature = "esdb")]
         RetryStage::NotStored => screen.push(apply),
     }
     screen

@@ -6,7 +6,6 @@
 pub(crate) mod advice;
 pub mod follow_up;
 pub(crate) mod headline;
-#[cfg(feature = "esdb")]
 pub(crate) mod interactive;
 
 use std::io::IsTerminal;
@@ -516,11 +515,11 @@ mod tests {
     #[async_trait::async_trait]
     impl Commands for SlowCommands {
         fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
-            Ok(Terms::new(Duration::from_secs(600), false))
+            Ok(Terms::new(Duration::from_mins(10), false))
         }
 
         async fn run(&self, _: Job) -> RunResult {
-            tokio::time::sleep(Duration::from_secs(60)).await;
+            tokio::time::sleep(Duration::from_mins(1)).await;
             RunResult::default()
         }
     }
@@ -545,6 +544,6 @@ mod tests {
         let message = confirmation(rig.update, tracked.history.update(), &rollback);
         let expected = "to be cancelled instead, once command `upgrade` has finished on esdb-4";
         assert!(message.contains(expected), "{message}");
-        rig.until_end(Duration::from_secs(3600)).await.assert_verdict("cancelled");
+        rig.until_end(Duration::from_hours(1)).await.assert_verdict("cancelled");
     }
 }

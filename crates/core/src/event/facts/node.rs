@@ -296,6 +296,7 @@ instance_facts! {
         places: u32,
         /// When the reservation expires. Its tag and the call's idempotency token consist of the update's id, `@` and
         /// this event's revision.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         until: jiff::Timestamp,
     }
     /// Intent: write or remove the update's fencing tag on an instance.

@@ -77,6 +77,7 @@ stored! {
         /// The reason given for the waiver.
         why?: String,
         /// The expiry time of the waiver.
+        #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
         until?: jiff::Timestamp,
     }
 

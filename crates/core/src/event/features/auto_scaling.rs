@@ -50,6 +50,7 @@ stored! {
         /// The group's name.
         group: String,
         /// When the last such call was made.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         called_at: jiff::Timestamp,
         /// Whether AWS accepted that call.
         outcome: Outcome,

@@ -10,6 +10,7 @@ stored! {
         /// The member.
         node: NodeName,
         /// When it stopped responding.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         since: jiff::Timestamp,
         /// The state of its instance, if EC2 has reported it since then.
         instance_state?: InstanceState,
@@ -23,6 +24,7 @@ stored! {
         /// The member.
         node: NodeName,
         /// When its outage ended.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         until: jiff::Timestamp,
     }
 
@@ -49,6 +51,7 @@ stored! {
         /// The voters that were down, including one that this update had stopped.
         nodes: Vec<NodeName>,
         /// When the last of them that a majority needed stopped responding.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         since: jiff::Timestamp,
         /// Whether the quorum keeps being lost. If so, this outage ends only after five minutes without another.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -58,6 +61,7 @@ stored! {
     /// A majority of the voters is running again, and has a leader.
     struct QuorumRestored {
         /// When the outage ended.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         until: jiff::Timestamp,
     }
 }

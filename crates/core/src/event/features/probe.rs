@@ -7,8 +7,10 @@ stored! {
     #[derive(Copy)]
     struct ProbeInterval {
         /// Start of the interval.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         measured_from: jiff::Timestamp,
         /// End of the interval.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         measured_until: jiff::Timestamp,
     }
 }

@@ -16,10 +16,10 @@ use crate::event::{Reason, Run, UpdateRequested};
 
 /// The default node timeout. It covers the stop, the start, the first response and a long catch-up. Its expiry never
 /// stops a node that is making progress.
-pub const NODE_TIMEOUT: Duration = Duration::from_secs(4 * 60 * 60);
+pub const NODE_TIMEOUT: Duration = Duration::from_hours(4);
 
 /// The default node timeout for a scavenge: one night and the following day.
-pub(crate) const SCAVENGE_TIMEOUT: Duration = Duration::from_secs(36 * 3600);
+pub(crate) const SCAVENGE_TIMEOUT: Duration = Duration::from_hours(36);
 
 /// The operation to perform on each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

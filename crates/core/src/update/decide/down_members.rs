@@ -16,7 +16,7 @@ use crate::event::{CheckOutcome, GateName, LeftOutCause, NodeResult, Operation, 
 use crate::update::Decision;
 
 /// How long a voter that was started from outside may take to catch up, before it counts as down and goes first.
-const STARTS_WITHIN: Duration = Duration::from_secs(5 * 60);
+const STARTS_WITHIN: Duration = Duration::from_mins(5);
 
 impl DecisionContext<'_> {
     /// The gate for the replicas that cannot be updated.

@@ -67,13 +67,13 @@ fn gates_before(step: Gated) -> impl Iterator<Item = (GateName, GateCheck)> {
 }
 
 /// A survey is stale after this time.
-const SURVEY_MAX_AGE: Duration = Duration::from_secs(60);
+const SURVEY_MAX_AGE: Duration = Duration::from_mins(1);
 
 /// The survey is repeated at half its maximum age, so that selecting a node never has to wait for a new survey.
 const SURVEY_EVERY: Duration = Duration::from_secs(30);
 
 /// A node's reservation and drain are undone when the node has not been ready for this long.
-pub(in crate::update) const PREPARED_FOR: Duration = Duration::from_secs(60);
+pub(in crate::update) const PREPARED_FOR: Duration = Duration::from_mins(1);
 
 /// How far the proposed node got through the gates.
 pub(in crate::update) struct Gates<'a> {

@@ -16,7 +16,7 @@ use crate::update::{Attempts, Decision, EffectReport, Execution, Inputs, SideEff
 const KILLED_WITHIN: Duration = Duration::from_secs(20);
 
 /// The largest error of a wall clock that cannot shorten the wait for another process's command.
-const CLOCK_ERROR_MAX: Duration = Duration::from_secs(6 * 3600);
+const CLOCK_ERROR_MAX: Duration = Duration::from_hours(6);
 
 /// What this process knows about the effect of an intent.
 #[derive(Clone, Copy)]

@@ -20,7 +20,7 @@ use crate::update::{Decision, Query};
 
 /// How long a node may take to report a valid license. A starting server reports none until the vendor's license
 /// server has responded, or until that request has timed out after 100 s.
-const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
+const VALIDATION_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The interval between queries. An older result is not used.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

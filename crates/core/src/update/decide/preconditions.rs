@@ -24,7 +24,7 @@ use crate::update::{Decision, Query};
 pub(super) const PARKS_AFTER: Duration = Duration::from_secs(20);
 
 /// How long after their expiry a source has to replace cached credentials.
-const REPLACED_WITHIN: Duration = Duration::from_secs(60);
+const REPLACED_WITHIN: Duration = Duration::from_mins(1);
 
 /// A voter's `ClusterSize` is read again after this time.
 const SIZE_MAX_AGE: Duration = Duration::from_secs(10);

@@ -11,7 +11,7 @@ use crate::update::{Decision, EffectReport};
 
 /// The time allowed for a reboot. EC2 forces the reboot if the system has not shut down after four minutes. The call is
 /// not repeated earlier, because the second reboot could then happen after the node's update has ended.
-const REBOOTS_WITHIN: Duration = Duration::from_secs(600);
+const REBOOTS_WITHIN: Duration = Duration::from_mins(10);
 
 pub(super) fn not_restarted(node: &NodeName) -> String {
     format!("EC2 accepted the reboot, but {node} did not restart")

@@ -13,7 +13,7 @@ use crate::lifecycle::steps::Waiting;
 
 /// The minimum interval between records of the same delay, unless the update has progressed. Without it, two
 /// alternating delays would flood the stream.
-const RECORD_INTERVAL: Duration = Duration::from_secs(60);
+const RECORD_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::update) struct RecordedDelays {

@@ -28,7 +28,7 @@ use crate::event::{Event, TagRequested};
 use crate::lifecycle::state::Recorded;
 
 /// Upper limit for stored durations, so that a forged number cannot overflow a sum of times.
-const DURATION_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
+const DURATION_MAX: Duration = Duration::from_hours(8784);
 
 /// The event that is being folded.
 #[derive(Clone, Copy)]

@@ -55,6 +55,7 @@ pub struct Status {
     #[serde(skip)]
     pub(crate) in_service: Option<(usize, usize)>,
     #[serde(skip)]
+    #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
     pub(crate) at: Timestamp,
 }
 

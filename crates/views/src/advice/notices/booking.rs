@@ -12,7 +12,7 @@ use crate::update::booking::{Booking, Outlook};
 
 /// Names a booking with its target and time, and says what will become of it.
 pub fn notice(progress: &Progress, booking: Booking<'_>, outlook: &Outlook, now: Timestamp) -> Notice {
-    let in_words = |at: Timestamp| date(&at.to_zoned(TimeZone::UTC), now);
+    let in_words = |at: Timestamp| date(&at.to_zoned_datetime(TimeZone::UTC), now);
     let id = progress.update;
     let subject = format!("{} on {} ({id})", progress.what(), in_words(booking.due_at));
     let warning = |code, what: &str| Notice::new(Severity::Warning, code, None, format!("the booked {subject} {what}"));

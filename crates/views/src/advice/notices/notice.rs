@@ -49,12 +49,14 @@ pub struct Notice {
     pub in_steps: bool,
     /// When the condition began, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub since: Option<Timestamp>,
     /// Whether it may have begun before `since`, when nothing was watching.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub or_earlier: bool,
     /// When the instance start is next retried. While a retry is in progress, this time is not in the future.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
     pub next_try: Option<Timestamp>,
     #[serde(skip)]
     pub(crate) numbers: Vec<Number>,

@@ -11,6 +11,7 @@ use crate::update::booking::Booking;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct PlannedFreeze {
+    #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
     until: Timestamp,
     /// Who froze the cluster, until when, and why.
     pub(super) message: String,

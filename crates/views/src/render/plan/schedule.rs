@@ -40,7 +40,7 @@ pub(super) fn line(request: &UpdateRequested, now: Timestamp) -> Option<String> 
 }
 
 fn describe_start(not_before: Timestamp, now: Timestamp) -> String {
-    let zoned = not_before.to_zoned(TimeZone::UTC);
+    let zoned = not_before.to_zoned_datetime(TimeZone::UTC);
     if not_before > now {
         format!("starts {}", in_words(&zoned, now))
     } else {
@@ -88,7 +88,7 @@ pub fn not_yet(request: &UpdateRequested, now: jiff::Timestamp) -> Option<String
         return Some(format!("no node is updated until the maintenance window opens: {}", in_words(&at, now)));
     }
     if earliest > now {
-        let at = earliest.to_zoned(TimeZone::UTC);
+        let at = earliest.to_zoned_datetime(TimeZone::UTC);
         return Some(format!("the update starts {}", in_words(&at, now)));
     }
     None

@@ -69,7 +69,8 @@ impl UpdateStatus {
         let by = progress.requester().map(|by| format!(" by {by}")).unwrap_or_default();
         let why = progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         let start = self.short.not_before.filter(|start| *start > self.status.at);
-        let start = start.map(|start| format!(", for {}", date(&start.to_zoned(TimeZone::UTC), self.status.at)));
+        let start =
+            start.map(|start| format!(", for {}", date(&start.to_zoned_datetime(TimeZone::UTC), self.status.at)));
 
         let requested = Text::from(format!("Requested {when}")).then(Text::quoted(&by));
         Some(requested.then(start.unwrap_or_default()).then(Text::quoted(&why)))

@@ -13,7 +13,7 @@ use crate::update::Decision;
 use crate::update::decide::DecisionContext;
 
 /// The polling interval for a group that the worker cannot read and needs no permission for.
-const OPTIONAL_POLL_EVERY: Duration = Duration::from_secs(60);
+const OPTIONAL_POLL_EVERY: Duration = Duration::from_mins(1);
 
 impl DecisionContext<'_> {
     /// The voters that the quorum depends on while `node` is down, each with its group. Empty for a read-only replica.

@@ -19,7 +19,7 @@ use crate::update::decide::DecisionContext;
 
 /// The update parks if a group cannot be resumed for this long. EC2's status checks and a load balancer's default
 /// threshold each need about three minutes after a start.
-const PARKS_AFTER: Duration = Duration::from_secs(10 * 60);
+const PARKS_AFTER: Duration = Duration::from_mins(10);
 /// The maximum age of the health results on which a resume is based. They take several calls to collect.
 const HEALTH_MAX_AGE: Duration = Duration::from_secs(8);
 

@@ -14,7 +14,7 @@ use crate::update::decide::intent::EffectStatus;
 use crate::update::{Decision, Execution, SideEffect};
 
 /// The backoff between restorations once the update is parked for them.
-const PARKED_BACKOFF: Duration = Duration::from_secs(60);
+const PARKED_BACKOFF: Duration = Duration::from_mins(1);
 
 /// How far the restoration of a priority has come.
 enum Restoration {

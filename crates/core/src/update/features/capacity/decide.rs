@@ -39,22 +39,22 @@ const LISTED_WITHIN: Duration = Duration::from_secs(10);
 const FREE_FOR: Duration = Duration::from_secs(5);
 
 /// A reservation that is pending for longer than this counts as unavailable. AWS documents up to five minutes.
-const PENDING_MAX: Duration = Duration::from_secs(10 * 60);
+const PENDING_MAX: Duration = Duration::from_mins(10);
 
 /// EC2 gives no reason for a failed reservation, so this lists the documented ones.
 const FAILED: &str = "EC2 accepted the request, but it failed for lack of capacity or quota, or as invalid";
 
 /// Backoff after a refusal for lack of capacity or permission.
-const REFUSAL_BACKOFF: Duration = Duration::from_secs(60);
+const REFUSAL_BACKOFF: Duration = Duration::from_mins(1);
 
 /// Backoff after throttling. No other type is tried meanwhile.
 const TRANSIENT_BACKOFF: Duration = Duration::from_secs(5);
 
 /// A reservation expires this long after the time limit of its node's update.
-const EXPIRES_AFTER: Duration = Duration::from_secs(2 * 3600);
+const EXPIRES_AFTER: Duration = Duration::from_hours(2);
 
 /// The upper bound on the node's time limit when a reservation's expiry is calculated.
-const TIME_LIMIT_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+const TIME_LIMIT_MAX: Duration = Duration::from_hours(168);
 
 /// Backoff between two releases. It grows with the attempts.
 const RELEASE_BACKOFF: Duration = Duration::from_secs(10);

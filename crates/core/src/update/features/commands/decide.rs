@@ -18,7 +18,7 @@ use crate::update::{CommandReport, Decision, EffectReport};
 
 /// How long a command may keep the instance stopped. This applies to a command that restarts the machine, which it may
 /// do by stopping and starting the instance.
-const OWN_STOP_MAX: Duration = Duration::from_secs(60);
+const OWN_STOP_MAX: Duration = Duration::from_mins(1);
 
 impl DecisionContext<'_> {
     /// The timeout and the declared restart of the requested command, according to this worker's configuration.

@@ -22,12 +22,12 @@ use crate::update::{CommandJob, Decision, EffectReport, Execution, SideEffect};
 const QUICK_ATTEMPTS: u32 = 3;
 const QUICK_BACKOFF: Duration = Duration::from_secs(10);
 
-const BACKOFF: Duration = Duration::from_secs(60);
+const BACKOFF: Duration = Duration::from_mins(1);
 
 /// The backoff becomes long after this many failures, because each attempt writes two events and an update may be
 /// parked for days.
 const FREQUENT_ATTEMPTS: u32 = 60;
-const LONG_BACKOFF: Duration = Duration::from_secs(15 * 60);
+const LONG_BACKOFF: Duration = Duration::from_mins(15);
 
 const NOT_CONFIGURED: &str = "the worker's configuration lacks it";
 

@@ -14,7 +14,7 @@ use crate::update::decide::gates::Gates;
 use crate::update::{CommandJob, Decision};
 
 /// A failing check parks the update only after this long, because a monitoring alarm can take minutes to clear.
-const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
+const PARKS_AFTER: Duration = Duration::from_mins(5);
 
 impl DecisionContext<'_> {
     pub(in crate::update) fn health_poll(&self, gates: &Gates<'_>) -> Option<CommandJob> {

@@ -8,7 +8,7 @@ use crate::update::CommandReport;
 use crate::update::signals::with_last_line;
 
 /// A `while_out` result is stale after this time, which is three poll intervals.
-const HEALTH_MAX_AGE: Duration = Duration::from_secs(60);
+const HEALTH_MAX_AGE: Duration = Duration::from_mins(1);
 
 /// The number of consecutive `while_out` failures that blocks the next node. A few failures are expected while a node
 /// restarts.

@@ -15,10 +15,10 @@ use crate::update::{Decision, Inputs, Update};
 
 /// A member is flapping if it goes down after this many outages have ended within [`FLAPS_WITHIN`].
 const FLAPS: usize = 2;
-const FLAPS_WITHIN: Duration = Duration::from_secs(15 * 60);
+const FLAPS_WITHIN: Duration = Duration::from_mins(15);
 
 /// The outage of a flapping member ends after it has been up for this long.
-const STABLE_AFTER: Duration = Duration::from_secs(5 * 60);
+const STABLE_AFTER: Duration = Duration::from_mins(5);
 
 /// Orders instance states by their distance from running, so that each is recorded at most once in an outage.
 fn rank(state: Option<InstanceState>) -> u8 {

@@ -24,7 +24,7 @@ const PERIODS_MAX: usize = 8;
 
 /// How long peers must list a silent member as alive to end its outage. A peer that has hung keeps its old view until
 /// it happens to pick that member for gossip, which can take many rounds.
-const LISTED_FOR: Duration = Duration::from_secs(60);
+const LISTED_FOR: Duration = Duration::from_mins(1);
 
 /// How long a poll that was lost takes to time out and be repeated. Until a peer has responded for this long, a silent
 /// member may only have been cut off from this process together with that peer.

@@ -17,7 +17,7 @@ use crate::update::{Decision, ProbeRate, ProbeStatus};
 const FIRST_WRITE_WITHIN: Duration = Duration::from_secs(30);
 
 /// The probe stops when no node has been selected for this long, because a pause may last for days.
-const IDLE_AFTER: Duration = Duration::from_secs(60);
+const IDLE_AFTER: Duration = Duration::from_mins(1);
 
 /// A growing write gap is recorded again after this interval or after a quarter of the gap, whichever is longer.
 const RECORD_EVERY: Duration = Duration::from_secs(1);

@@ -21,14 +21,14 @@ use crate::update::decide::task::{OpenTask, RunEnd};
 use crate::update::{Decision, EffectReport, Execution, ScavengePoll, SideEffect};
 
 /// The time allowed for a run's result to become readable. The node writes it after the run, through the leader.
-const RESULT_WITHIN: Duration = Duration::from_secs(120);
+const RESULT_WITHIN: Duration = Duration::from_mins(2);
 
 /// How long to wait for the result to appear in the run's stream once `/admin/scavenge/last` has reported it. Only the
 /// stream has the reclaimed bytes and the error.
 const STREAM_WITHIN: Duration = Duration::from_secs(10);
 
 /// If a run continues for this long after a stop call, the node has not received the call.
-const STOPS_WITHIN: Duration = Duration::from_secs(120);
+const STOPS_WITHIN: Duration = Duration::from_mins(2);
 
 const STOP_ATTEMPTS_MAX: u32 = 5;
 

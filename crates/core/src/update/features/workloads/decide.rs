@@ -16,7 +16,7 @@ use crate::update::decide::DecisionContext;
 use crate::update::{Decision, WorkloadList};
 
 /// The time that workloads have to return after a leader change.
-const RETURN_WITHIN: Duration = Duration::from_secs(60);
+const RETURN_WITHIN: Duration = Duration::from_mins(1);
 
 /// How long after that a completion waits for a successful read.
 const LAST_READ_WITHIN: Duration = Duration::from_secs(10);
