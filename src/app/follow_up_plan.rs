@@ -25,7 +25,8 @@ pub(crate) enum Outlook {
 }
 
 /// The checks whose remedy offers `--waive`.
-const ADVISES_A_WAIVER: [&str; 4] = [
+const ADVISES_A_WAIVER: [&str; 5] = [
+    reason::OTHER_NAME,
     reason::INFRASTRUCTURE_AS_CODE,
     reason::SERVER_CRASH_LOOP,
     reason::EXPECTED_VERSION_DIFFERS,

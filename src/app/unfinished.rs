@@ -13,9 +13,6 @@ use crate::store::tracked::Tracked;
 use crate::views::quoted;
 use crate::worker::superseding_update;
 
-/// How many updates are searched for the latest plan.
-const RECENT_UPDATES: usize = 4;
-
 /// How the user of a command can replace an unfinished update that is in its way.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Replacement {
@@ -74,27 +71,6 @@ pub(crate) async fn unfinished_update(
 
 fn unless_ended(tracked: Tracked) -> Option<Tracked> {
     tracked.state().end.is_none().then_some(tracked)
-}
-
-/// Returns the cluster's latest update that has a plan, which has the names and instances of the nodes. An update that
-/// is `known` is not read again.
-pub(crate) async fn latest_planned_update(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    cluster: &ClusterName,
-    known: Option<&Tracked>,
-) -> Result<Option<Tracked>, Failure> {
-    let admitted = recent_admissions(log, cluster, RECENT_UPDATES).await?;
-    for update in admitted.ever.into_iter().rev() {
-        let tracked = match known {
-            Some(known) if known.update == update => known.clone(),
-            Some(_) | None => Tracked::read_if_any(log, clock, update).await?,
-        };
-        if tracked.state().plan.is_some() {
-            return Ok(Some(tracked));
-        }
-    }
-    Ok(None)
 }
 
 /// Returns the update that `tracked` is waiting to supersede, unless that update has ended.

@@ -358,6 +358,15 @@ pub(super) fn handle(cluster: &Cluster, fleet: Ec2Fleet) -> Result<ClusterHandle
     Ok(with_clients(cluster, Arc::new(admin), Arc::new(fleet)))
 }
 
+/// A handle whose calls to EC2 fail if they would need a prompt.
+pub(super) async fn handle_without_prompt(
+    cluster: &Cluster,
+    clients: &dyn ClusterClients,
+) -> Result<ClusterHandle, Failure> {
+    let fleet = clients.fleet(cluster).await.unwrap_or_else(|| Box::new(NoAccess));
+    Ok(with_clients(cluster, clients.admin(cluster)?, fleet.into()))
+}
+
 fn with_clients(cluster: &Cluster, admin: Arc<dyn ClusterAdmin>, fleet: Arc<dyn Fleet>) -> ClusterHandle {
     let mapping = |node: &Node| NodeMapping {
         instance: node.instance.clone(),

@@ -26,6 +26,7 @@ mod mac;
 mod moto;
 mod notify;
 mod open_pages;
+mod other_name;
 mod policy;
 mod printed_commands;
 mod processes;

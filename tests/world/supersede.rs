@@ -671,7 +671,7 @@ async fn an_update_that_waits_for_a_slot_can_be_superseded() {
     let rig = Rig::new(quick_world(41));
 
     // One worker serves two clusters.
-    let far = Rig::new(quick_world(42));
+    let far = Rig::new(esdb_rollout_rig::quick_world_in(2, 42));
     let far = Rig { log: rig.log.clone(), clock: rig.clock.clone(), ..far };
     let mut worker = rig.worker(0);
     let handle = |rig: &Rig| rig.worker(0).clusters.values().next().unwrap().clone();

@@ -80,6 +80,13 @@ pub fn quick_world(seed: u64) -> WorldConfig {
     }
 }
 
+/// Like [`quick_world`], in the network `10.0.NETWORK`. Every world has the same instance IDs, so the clusters of one
+/// event store need different addresses.
+pub fn quick_world_in(network: u64, seed: u64) -> WorldConfig {
+    let addresses = (1..=4).map(|n| Address::new(format!("10.0.{network}.{n}"), 2113)).collect();
+    WorldConfig { addresses, ..quick_world(seed) }
+}
+
 pub fn request(target: &str) -> UpdateRequested {
     serde_json::from_value(json!({ "cluster": "prod", "targetInstanceType": target, "by": "test" })).unwrap()
 }

@@ -4,7 +4,7 @@
 //! stream proves nothing either, because the user may have written first. So a request counts only if it is in the
 //! [`index`], which only operators can write. That also spares workers `$all`, which only admins may read.
 
-use esdb_rollout_core::{codec, domain, event, lease, lifecycle, ports, update};
+use esdb_rollout_core::{codec, domain, event, lease, lifecycle, plan, ports, update};
 use esdb_rollout_views as views;
 
 pub mod bookings;
@@ -15,6 +15,7 @@ pub mod index;
 pub mod last_error;
 pub mod lock_test;
 pub mod locks;
+pub mod names;
 pub mod offer;
 pub mod protection;
 pub mod queue;

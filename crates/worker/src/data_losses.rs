@@ -1,27 +1,44 @@
-//! Reads the data losses and doubts that bind a cluster's next update.
+//! Reads what binds a cluster's next update: the data losses and doubts of its earlier ones or, before its first plan,
+//! the other names in the event store.
 
 use crate::codec::Admissions;
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::ClusterName;
 use crate::plan::ResolvedSpec;
-use crate::ports::{EventLog, ReadError};
+use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::names::planned_names;
 use crate::store::reads::{RECENT_UPDATES, UNTIMED, fold_aggregate, read_recent_admissions};
 
-/// Adds the losses to `spec`, unless it has them already.
-pub(crate) async fn load_data_losses(spec: &mut ResolvedSpec, cluster: &ClusterName, log: &dyn EventLog) {
-    if !matches!(spec.data_losses(), Some(Ok(_))) {
-        spec.set_data_losses(unreviewed(cluster, log).await.map_err(|error| error.to_string()));
+/// Adds both to `spec`, unless it has them already. If either read fails, the losses are unknown, so a worker waits.
+pub(crate) async fn load_earlier_updates(
+    spec: &mut ResolvedSpec,
+    cluster: &ClusterName,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) {
+    if matches!(spec.data_losses(), Some(Ok(_))) {
+        return;
     }
+
+    let read = async {
+        let losses = unreviewed(cluster, log).await?;
+        if losses.is_none() {
+            spec.set_planned_names(Box::pin(planned_names(log, clock, &[])).await?);
+        }
+        Ok(losses.unwrap_or_default())
+    };
+    let losses = read.await.map_err(|error: ReadError| error.to_string());
+    spec.set_data_losses(losses);
 }
 
-/// The last planned update knows them all, because its plan lists the earlier ones.
-async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Unreviewed, ReadError> {
+/// The last planned update knows them all, because its plan lists the earlier ones. `None` if there is none.
+async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Option<Unreviewed>, ReadError> {
     for updates in [RECENT_UPDATES, usize::MAX] {
         let admissions = read_recent_admissions(log, cluster, updates).await?;
         let admitted = Admissions::fold(&admissions).ever;
         for id in admitted.iter().rev() {
             match fold_aggregate(log, *id, UNTIMED).await {
-                Ok(update) if update.state().plan.is_some() => return Ok(update.unreviewed_data_losses(*id)),
+                Ok(update) if update.state().plan.is_some() => return Ok(Some(update.unreviewed_data_losses(*id))),
                 // The update was not planned, or its stream was deleted.
                 Ok(_) | Err(ReadError::Refused { .. }) => {}
                 Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => return Err(error),
@@ -33,5 +50,5 @@ async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Unrevie
             break;
         }
     }
-    Ok(Unreviewed::default())
+    Ok(None)
 }

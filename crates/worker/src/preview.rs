@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::driver::Observations;
 use super::supersede::{AdmissionDecision, decide_admission};
 use super::{ClusterHandle, Neighbours};
-use crate::data_losses::load_data_losses;
+use crate::data_losses::load_earlier_updates;
 use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::reason::{self, Code};
 use crate::event::{Reason, UpdateRequested};
@@ -83,7 +83,7 @@ pub async fn preview_until(
     let (AdmissionCheck { refused, ahead, is_booked }, (), (), ()) = tokio::join!(
         check_admission(cluster, log, &**clock, requested, request),
         known_restarts.load_known_restarts(&request.cluster, log),
-        load_data_losses(&mut spec, &request.cluster, log),
+        load_earlier_updates(&mut spec, &request.cluster, log, &**clock),
         Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested))
     );
     let surveyed_at = clock.now();

@@ -26,7 +26,7 @@ pub fn neighbours(clusters: &BTreeMap<ClusterName, ClusterHandle>, of: &ClusterN
 
 /// Finds instances that also run a node of another cluster. Stopping such an instance would take a node from both
 /// clusters, but the pre-stop checks cover only the cluster being updated. A cluster that is merely configured under
-/// two names is not reported, because the fencing tag already keeps its updates apart.
+/// two names is left to the check `otherName`.
 pub(super) async fn shared_instances(cluster: &ClusterHandle, neighbours: &Neighbours, survey: &Survey) -> Vec<Reason> {
     let mut lookups = JoinSet::new();
     for (name, addresses) in neighbours {

@@ -26,6 +26,7 @@ use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::{ObservedUpdate, observe_with, reader, scheduled_events};
 use crate::cli::queries::kept_nodes::kept_nodes_note;
+use crate::cli::queries::other_names;
 use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
@@ -172,6 +173,11 @@ pub async fn execute(
     }
 
     observed.require_leader()?;
+    if let Some(cluster) = observed.tracked.cluster()
+        && observed.reader.members(&observed.tracked).is_empty()
+    {
+        other_names::warn(std::slice::from_ref(cluster), &sources.polls, log).await;
+    }
     Ok(if args.exit_code { Exit::of(observed.tracked.state()).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
 
@@ -295,7 +301,8 @@ impl Sources<'_> {
             }
         }
 
-        if !bookings.is_empty() {
+        let has_warned = other_names::warn(std::slice::from_ref(cluster), &self.polls, self.log).await;
+        if has_warned || !bookings.is_empty() {
             bookings.iter().for_each(|booking| note(&booking.advice(self.clock.wall())));
             note(&format!("{cluster} has run no update yet"));
             return Ok(Exit::Other);

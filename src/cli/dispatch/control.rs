@@ -8,6 +8,7 @@ use crate::cli::commands::steer::interactive::{Control, Outcome};
 use crate::cli::commands::steer::{ApproveArgs, explain_denial};
 use crate::cli::named::{Selection, ShortId};
 use crate::cli::output::keyboard::Keyboard;
+use crate::cli::queries::other_names;
 
 /// The requester of a command that [`execute`] handles. With `--yes`, a session leader, as under `ssh -t`, is a script.
 pub(super) fn requester(command: &CliCommand, yes: bool, keyboard: &Keyboard) -> Option<ByAndWhy> {
@@ -38,7 +39,13 @@ pub(super) async fn execute(control: &Control<'_>, command: CliCommand) -> Outco
             control.steer(in_progress(update).await?, SteeringCommand::Approve, answers).await
         }
         CliCommand::Resume(args) => {
-            let update = in_progress(args.update).await?;
+            let selection = select(args.update).await?;
+            let selected = selection.update_to_control(ShortId::TheOnly).await;
+            if let Err(failure) = &selected {
+                other_names::warn_after(failure, &selection, &control.polls()).await;
+            }
+
+            let update = selected?;
             match control.resume(update).await {
                 Err(failure) => Err(explain_denial(failure, update, &control.polls(), control.log).await),
                 outcome => outcome,

@@ -37,7 +37,7 @@ use crate::cli::output::{console, log_lines};
 use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::{confirm, require_consent};
-use crate::cli::queries::permissions;
+use crate::cli::queries::{other_names, permissions};
 use crate::cli::service;
 use crate::cli::wire::write_guard::WriteGuard;
 use crate::cli::wire::{
@@ -161,7 +161,11 @@ pub(super) async fn execute(
             // Repeating this command would make no offer either.
             expect_offers(false);
             let selection = select(args.update).await.map_err(advise)?;
-            steer::execute(&selection, SteeringCommand::Resume, None, args.asked).await.map_err(advise)
+            let exit = steer::execute(&selection, SteeringCommand::Resume, None, args.asked).await;
+            if let Err(failure) = &exit {
+                other_names::warn_after(failure, &selection, &polls).await;
+            }
+            exit.map_err(advise)
         }
         CliCommand::Cancel(args) => {
             steer::execute(&select(args.update).await?, SteeringCommand::Cancel, None, args.asked).await

@@ -373,6 +373,7 @@ reasons! {
     NOT_WAIVABLE = "notWaivable",
     NO_INSTANCE = "noInstance",
     ONE_INSTANCE_TWO_NODES = "oneInstanceTwoNodes",
+    OTHER_NAME = "otherName",
     OVERWRITES_LATER_RESIZE = "overwritesLaterResize",
     PLACEMENT_GROUP = "placementGroup",
     PLANNED = "planned",

@@ -9,7 +9,7 @@ use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, S
 use super::check::{Check, Theme};
 use super::{
     account, auto_scaling, automation, cluster, data_loss, environment, estimate, instance, instance_type, mapping,
-    missing, recovery, replicas, request, reservations, scaling_down, scavenge, server,
+    missing, other_name, recovery, replicas, request, reservations, scaling_down, scavenge, server,
 };
 use crate::domain::environment::{SET_THE_CLOCK, USE_THE_ACCOUNT};
 use crate::domain::inspection::IamAction;
@@ -117,6 +117,10 @@ pub const CATALOGUE: &[Check] = &[
         "a member that both the requester and the worker see",
         "give each cluster that uses this event store a name of its own, in the [clusters.<name>] of its workers and \
          its operators, and request the update again"]),
+    check(Theme::Request, Code::OTHER_NAME, Refuse(Lasting), W, Several(other_name::check), [
+        "cluster has one name",
+        "one name for the cluster, because the updates, bookings and freeze of another name do not apply to this one",
+        "check the connection to the event store and the user's permissions, then try again"]),
     check(Theme::Request, Code::FIRST_WRITE, Refuse(MayClear), 0, Cluster(request::first_write), [
         "probe may write to the cluster",
         "consent before the first write to a cluster, because applications that read $all receive its events for good",

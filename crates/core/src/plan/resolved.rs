@@ -2,6 +2,7 @@
 
 use super::catalogue::failed_check;
 use super::digest;
+use super::other_name::PlannedName;
 use super::request::check_request;
 use crate::domain::auto_scaling::GroupSurvey;
 use crate::domain::data_loss::Unreviewed;
@@ -33,6 +34,8 @@ pub struct ResolvedSpec {
     group_survey: GroupSurvey,
     /// The unreviewed data losses and doubts of the cluster's earlier updates, once the read has been attempted.
     data_losses: Option<Asked<Unreviewed>>,
+    /// The names in the event store. They are read only while the cluster's own name has no plan.
+    planned_names: Vec<PlannedName>,
     environment: Option<Environment>,
     /// Whether the probe would make the first write to the cluster, without consent. `None` if that was not read.
     probe_needs_consent: Option<Asked<bool>>,
@@ -69,6 +72,14 @@ impl ResolvedSpec {
 
     pub fn data_losses(&self) -> Option<&Asked<Unreviewed>> {
         self.data_losses.as_ref()
+    }
+
+    pub fn set_planned_names(&mut self, names: Vec<PlannedName>) {
+        self.planned_names = names;
+    }
+
+    pub(super) fn planned_names(&self) -> &[PlannedName] {
+        &self.planned_names
     }
 
     /// Sets what this process knows about its AWS account, credentials and clock.

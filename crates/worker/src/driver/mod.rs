@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, watch};
 pub(super) use self::observations::Observations;
 use super::observer::PollResult;
 use super::{ClusterHandle, Shared, Stop, Worker, WorkerError, neighbours, stop_changed};
-use crate::data_losses::load_data_losses;
+use crate::data_losses::load_earlier_updates;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::lifecycle::observed::Observed;
@@ -314,7 +314,7 @@ impl Driver {
     async fn survey_before_planning(&mut self) {
         self.load_groups_to_adopt().await;
         self.load_known_restarts().await;
-        load_data_losses(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log).await;
+        load_earlier_updates(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log, &*self.worker.clock).await;
         self.check_probe_consent().await;
 
         let request = self.aggregate.state().request.as_ref();

@@ -28,6 +28,7 @@ mod node_discovery;
 mod operation_plans;
 mod operations;
 mod other_cluster;
+mod other_name;
 mod pace;
 mod plan;
 mod recovery_start;

@@ -37,7 +37,7 @@ use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::request::Submission;
 use crate::app::start::{gossiped_members, submit};
-use crate::app::unfinished::{abandoned_request, is_same_request, latest_planned_update, unfinished_update};
+use crate::app::unfinished::{abandoned_request, is_same_request, unfinished_update};
 use crate::cli::commands::init::initialise;
 use crate::cli::commands::plan;
 use crate::cli::commands::status::ClusterOnly;
@@ -49,6 +49,7 @@ use crate::cli::output::print::{note, note_screen, print, print_screen};
 use crate::cli::output::status::show_status;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::read_status;
+use crate::cli::queries::other_names;
 use crate::cli::queries::read_only::refusal_if_denied;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
@@ -58,6 +59,7 @@ use crate::event::{Operation, UpdateRequested};
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::lifecycle::state::State;
+use crate::store::names::latest_planned;
 use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
 use crate::views::frame::Steps;
@@ -453,7 +455,12 @@ impl Apply<'_> {
     /// The exit code of a command that has no update to run, and the state of the cluster on which it is based.
     async fn check_members(&self) -> Result<(Exit, Status), Failure> {
         let clock = self.foreground.clock();
-        let latest = latest_planned_update(self.foreground.log(), clock, &self.cluster, None).await?;
+        let log = self.foreground.log();
+        let latest = latest_planned(log, clock, &self.cluster).await?;
+        if latest.is_none() && self.args.recover {
+            let connect = |_| std::future::ready(Ok(self.handle.clone()));
+            Box::pin(other_names::warn_with(std::slice::from_ref(&self.cluster), connect, log, clock)).await;
+        }
         let history = latest.map(|latest| latest.history).unwrap_or_default();
 
         let mut members = MemberCheck::new(self.cluster.clone(), self.handle);

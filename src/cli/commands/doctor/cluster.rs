@@ -17,19 +17,27 @@ use crate::domain::cluster::ServerVersion;
 use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
 use crate::domain::ids::{Address, ClusterName};
 use crate::esdb::{AdminConfig, HttpAdmin};
+use crate::lifecycle::observed::Survey;
 use crate::ports::{Clock, ClusterAdmin, Fleet, NodeError};
 
+pub(super) struct CheckedCluster {
+    pub findings: Findings,
+    /// `None` unless its instances were found.
+    pub survey: Option<Survey>,
+}
+
 /// Checks a configured cluster in the database and in AWS.
-pub(super) async fn check(name: &ClusterName, config: &Config, clock: &dyn Clock) -> Findings {
+pub(super) async fn check(name: &ClusterName, config: &Config, clock: &dyn Clock) -> CheckedCluster {
     let mut findings = Findings::of(Subject::Cluster(name.clone()));
     let cluster = &config.clusters[name];
     let database = check_database(cluster, clock.wall(), &mut findings).await;
     let (nodes, admin) = database.ok().unzip();
 
     let fleet = ec2::connect(cluster, &mut findings).await;
-    if let Some(fleet) = fleet.clone() {
-        ec2::check(name, config, fleet, nodes, &mut findings).await;
-    }
+    let survey = match fleet.clone() {
+        Some(fleet) => ec2::check(name, config, fleet, nodes, &mut findings).await,
+        None => None,
+    };
 
     let now = clock.wall();
     let aws_time = fleet.and_then(|fleet| fleet.aws_time());
@@ -43,7 +51,7 @@ pub(super) async fn check(name: &ClusterName, config: &Config, clock: &dyn Clock
             findings.warn("clock", "not compared, because no response had a Date header", "check it with `date -u`")
         }
     }
-    findings
+    CheckedCluster { findings, survey }
 }
 
 /// The addresses of a cluster's nodes.

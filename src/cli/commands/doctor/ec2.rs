@@ -43,13 +43,14 @@ pub(super) async fn connect(cluster: &Cluster, findings: &mut Findings) -> Optio
 }
 
 /// Runs the checks. `nodes` is `None` if the members cannot be listed. In that case only the credentials are checked.
+/// Returns the survey, if it has found an instance.
 pub(super) async fn check(
     name: &ClusterName,
     config: &Config,
     fleet: Ec2Fleet,
     nodes: Option<Nodes>,
     findings: &mut Findings,
-) {
+) -> Option<Survey> {
     let cluster = &config.clusters[name];
     let region = fleet.region().unwrap_or_default().to_owned();
     load_credentials(&fleet).await;
@@ -60,7 +61,8 @@ pub(super) async fn check(
             CallClass::Unauthenticated => "log in to AWS, or set `aws.profile` or the AWS_* variables",
             _ => "check `aws.region` and this machine's route to AWS",
         };
-        return findings.fail("aws", error, fix);
+        findings.fail("aws", error, fix);
+        return None;
     }
     findings.ok("aws", format!("the credentials can describe instances in {region}"));
 
@@ -71,15 +73,15 @@ pub(super) async fn check(
     };
 
     let Some(Nodes { responsive, voters }) = nodes else {
-        return findings.warn(
-            "instances",
-            "not checked, nor are the IAM permissions",
-            "correct the failures above first",
-        );
+        findings.warn("instances", "not checked, nor are the IAM permissions", "correct the failures above first");
+        return None;
     };
     let mut handle = match handle {
         Ok(handle) => handle,
-        Err(error) => return findings.fail("instances", error, "correct the cluster's section"),
+        Err(error) => {
+            findings.fail("instances", error, "correct the cluster's section");
+            return None;
+        }
     };
 
     // Unresponsive seeds are already reported, and each would delay the survey.
@@ -88,7 +90,7 @@ pub(super) async fn check(
     report_survey(&survey, stale, findings);
     let instances: Vec<&Instance> = survey.members.values().map(|member| &member.instance).collect();
     if instances.is_empty() {
-        return;
+        return None;
     }
 
     check_account(name, handle.fleet.account(), findings);
@@ -106,6 +108,7 @@ pub(super) async fn check(
     check_groups(&instances, cluster.group_access, findings);
     check_infrastructure_code(&*handle.fleet, &instances, findings).await;
     check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
+    Some(survey)
 }
 
 fn report_survey(survey: &Survey, stale: Vec<StaleEntry>, findings: &mut Findings) {

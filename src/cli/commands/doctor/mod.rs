@@ -7,6 +7,7 @@ mod ec2;
 mod file;
 mod findings;
 mod machine;
+mod names;
 mod screen;
 mod stopped;
 mod store;
@@ -111,9 +112,15 @@ async fn check_environment(config: &Config, clock: &dyn Clock) -> Findings {
         tokio::join!(store::check(config, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
 
     let mut findings = machine::check(config);
+    let is_store_usable = config.store.is_some() && store.count(FindingStatus::Failed) == 0;
     findings.extend(store);
-    for cluster in clusters {
-        findings.extend(cluster);
+    let mut surveys = Vec::new();
+    for (name, cluster) in config.clusters.keys().zip(clusters) {
+        findings.extend(cluster.findings);
+        surveys.extend(cluster.survey.map(|survey| (name, survey)));
+    }
+    if is_store_usable && !surveys.is_empty() {
+        findings.extend(names::check(&surveys, config, clock).await);
     }
 
     findings.explain_causes();

@@ -2,13 +2,13 @@
 
 mod files;
 mod instances;
+mod name;
 mod nodes;
 mod prompt;
 mod store;
 mod target;
 mod voters;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
@@ -32,9 +32,6 @@ use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::views::screen::Screen;
 use crate::views::{plain, quoted};
-
-/// The cluster's name if its instances suggest none.
-const DEFAULT_NAME: &str = "main";
 
 /// Options of `setup`.
 #[derive(Args, Debug)]
@@ -61,13 +58,13 @@ Examples:
   esdb-rollout setup node1.example.com:2113
   esdb-rollout setup 'esdb+discover://db.example.com:2113?tls=true'
   esdb-rollout setup 10.0.1.11 --ca-file ca.pem --credentials-file ops.cred \\
-      --region eu-west-1 --cluster prod")]
+      --region eu-west-1")]
 pub struct SetupArgs {
     /// Address of a node (HOST or HOST:PORT), or the connection string that your applications use
     #[arg(value_name = "ADDRESS", value_hint = ValueHint::Hostname)]
     address: String,
-    /// Name for the cluster. If a worker already manages it, use the same name [default: from the instances' tags]
-    #[arg(long, value_name = "NAME", value_parser = cluster_name)]
+    /// Name for the cluster [default: its name in the event store, or else from the instances' tags]
+    #[arg(long, value_name = "NAME", value_parser = name::parse)]
     cluster: Option<ClusterName>,
     /// PEM file of the CA that signed the nodes' certificates [default: the system's CAs]
     #[arg(long, value_name = "FILE")]
@@ -89,12 +86,6 @@ pub struct SetupArgs {
     role_arn: Option<String>,
 }
 
-fn cluster_name(text: &str) -> Result<ClusterName, String> {
-    let name = text.trim();
-    let is_valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-    if is_valid { Ok(name.into()) } else { Err("expected letters, digits, - and _, such as prod".to_owned()) }
-}
-
 /// Discovers the cluster and writes its configuration.
 pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
     let file = global.config.as_deref().map_or_else(|| DEFAULT_FILE.into(), relative_if_below);
@@ -110,7 +101,7 @@ pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     let store = store::choose(given_store, &cluster, &nodes).await?;
     let instances = instances::discover(args, &nodes).await?;
     nodes.members.leave_out(&instances.stale);
-    let name = args.cluster.clone().unwrap_or_else(|| suggested_name(&instances));
+    let name = name::choose(args.cluster.as_ref(), &store, &instances).await;
     let written = destination.write(&name, &nodes, &store, &instances)?;
 
     ignore_broken_pipe(print_screen(&summary(&name, &nodes, &instances)))?;
@@ -169,28 +160,6 @@ async fn check_store(file: PathBuf, has_tls: bool) {
     if let Ok(Some(write)) = to_store(&log, &candidates(&config, &Adapters)).await {
         note(&format!("note: {}", write.notice(&config)));
     }
-}
-
-/// Derives a name that is the same for everyone who sets up this cluster, because its updates are stored by name.
-fn suggested_name(instances: &Instances) -> ClusterName {
-    if let Some(name) = name_in_shared_tag(instances, "Cluster", str::trim) {
-        return name;
-    }
-    name_in_shared_tag(instances, "Name", without_node_number).unwrap_or_else(|| DEFAULT_NAME.into())
-}
-
-/// A tag's shortened value, if it is the same on every instance and is a valid cluster name.
-fn name_in_shared_tag(instances: &Instances, key: &str, shorten: fn(&str) -> &str) -> Option<ClusterName> {
-    let tags = instances.matched.values().map(|member| member.instance.details.tags.get(key));
-    let values: BTreeSet<Option<&str>> = tags.map(|value| value.map(|value| shorten(value))).collect();
-    match Vec::from_iter(values)[..] {
-        [Some(value)] => cluster_name(value).ok(),
-        _ => None,
-    }
-}
-
-fn without_node_number(name: &str) -> &str {
-    name.trim_end_matches(|c: char| !c.is_ascii_alphabetic())
 }
 
 fn table(nodes: &Nodes, instances: &Instances) -> Screen {

@@ -12,6 +12,7 @@ use crate::cli::named::{ShortId, default_update};
 use crate::cli::output::print::{form, note, print, print_screen};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::reader;
+use crate::cli::queries::other_names;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::window::date;
 use crate::ports::EventLog;
@@ -31,10 +32,20 @@ struct ClusterRow<'a> {
     status: Status,
     freeze: Result<Option<Freeze>, String>,
     /// The active update, or else the latest.
-    update: Result<Option<UpdateStatus>, String>,
+    update: Result<Option<ShownUpdate>, String>,
+}
+
+struct ShownUpdate {
+    account: UpdateStatus,
+    /// Whether this update or an earlier one has a plan.
+    has_a_plan: bool,
 }
 
 impl ClusterRow<'_> {
+    fn lacks_a_plan(&self) -> bool {
+        matches!(self.update, Ok(None | Some(ShownUpdate { has_a_plan: false, .. })))
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<Text> {
         let freeze = match &self.freeze {
             Ok(Some(freeze)) => format!("until {}", date(&freeze.until.to_zoned_datetime(TimeZone::UTC), now)),
@@ -42,7 +53,7 @@ impl ClusterRow<'_> {
             Err(_) => UNKNOWN.to_owned(),
         };
         let update = match &self.update {
-            Ok(Some(account)) => update_cell(account),
+            Ok(Some(update)) => update_cell(&update.account),
             Ok(None) => "none".into(),
             Err(_) => UNKNOWN.into(),
         };
@@ -85,6 +96,9 @@ pub(crate) async fn show(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result
     for error in BTreeSet::from_iter(errors) {
         note(&plain(&format!("warning: {error}")));
     }
+
+    let unplanned = Vec::from_iter(rows.iter().filter(|row| row.lacks_a_plan()).map(|row| row.name.clone()));
+    other_names::warn(&unplanned, polls, log).await;
     ignore_broken_pipe(print(""))
 }
 
@@ -115,7 +129,7 @@ async fn read<'a>(
     };
 
     let status = match &update {
-        Ok(Some(update)) => update.status.clone(),
+        Ok(Some(update)) => update.account.status.clone(),
         Ok(None) | Err(_) => Status::of(name, polls.poll(name, &[]).await.as_ref(), &History::default(), clock.wall()),
     };
     ClusterRow { name, status, freeze, update }
@@ -126,7 +140,7 @@ async fn update(
     unassigned: &[Tracked],
     polls: &ClusterPolls<'_>,
     log: &dyn EventLog,
-) -> Result<Option<UpdateStatus>, Failure> {
+) -> Result<Option<ShownUpdate>, Failure> {
     let Some(update) = default_update(name, unassigned, log).await? else { return Ok(None) };
     let tracked = Tracked::read(log, polls.clock, update).await?;
     let mut reader = reader(polls.config).with_the_cluster();
@@ -134,5 +148,8 @@ async fn update(
     reader.read_or_log(&tracked, log, polls.clock).await;
 
     let poll = polls.poll(name, reader.members(&tracked)).await;
-    Ok(Some(reader.status(&tracked, poll.as_ref(), polls.clock)))
+    Ok(Some(ShownUpdate {
+        account: reader.status(&tracked, poll.as_ref(), polls.clock),
+        has_a_plan: !reader.members(&tracked).is_empty(),
+    }))
 }

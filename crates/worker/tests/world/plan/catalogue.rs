@@ -356,6 +356,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("clusterNotObservable", "crates/worker/tests/world/node_discovery.rs"),
     ("notBeforePassed", "tests/world/as_typed.rs"),
     ("clusterDiffers", "crates/worker/tests/world/other_cluster.rs"),
+    ("otherName", "crates/worker/tests/world/other_name.rs"),
     ("firstWrite", "crates/worker/tests/world/operations/refusals.rs"),
     ("serverCrashLoop", "crates/worker/tests/world/operations/refusals.rs"),
     ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),

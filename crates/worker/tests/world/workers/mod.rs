@@ -25,7 +25,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
+use esdb_rollout_rig::{Rig, Snapshot, quick_world, quick_world_in, request};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
@@ -57,7 +57,7 @@ impl Fleet {
     fn new(seed: u64, clusters: u64, faults: Vec<Fault>) -> Fleet {
         let mut rigs: Vec<Rig> = Vec::new();
         for n in 0..clusters {
-            let mut config = quick_world(seed * 100 + n);
+            let mut config = quick_world_in(n + 1, seed * 100 + n);
             if n == 0 {
                 config.faults.clone_from(&faults);
             }
