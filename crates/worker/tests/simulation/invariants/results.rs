@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::world::World;
 use serde_json::Value;
 use uuid::Uuid;
@@ -27,14 +28,21 @@ impl Checker {
             return;
         }
 
-        let problem = entry.list("nodes").find_map(|outcome| self.unreported_type(w, history, outcome, sent.at));
+        let problem = entry.list("nodes").find_map(|outcome| self.unreported_type(w, history, entry, outcome, sent.at));
         if let Some(problem) = problem {
             self.violation("result", entry.at, problem);
         }
     }
 
     /// What is wrong with the `outcome` of a finished node, if that has another type than planned.
-    fn unreported_type(&self, w: &World, history: &[Entry], outcome: &Value, sent: Duration) -> Option<String> {
+    fn unreported_type(
+        &self,
+        w: &World,
+        history: &[Entry],
+        end: &Entry,
+        outcome: &Value,
+        sent: Duration,
+    ) -> Option<String> {
         let n = self.names.iter().position(|name| outcome["node"] == **name)?;
         let name = &self.names[n];
         let actual = w.instance_type(n);
@@ -46,6 +54,11 @@ impl Checker {
         // The rule `verdict` judges a replaced instance.
         let has_just_changed = self.nodes[n].type_changed_at.is_some_and(|at| at + SEEN_WITHIN > sent);
         if has_just_changed || self.replaced_at(n).is_some() {
+            return None;
+        }
+
+        // The last type of a terminated instance does not matter, if the result shows that the node is down.
+        if w.instance_state(n) == InstanceState::Terminated && end.list("notRunning").any(|node| node == name) {
             return None;
         }
 
