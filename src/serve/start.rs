@@ -28,7 +28,7 @@ use crate::app::trust::is_operators;
 use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
-use crate::event::CheckWaived;
+use crate::event::{CheckWaived, window};
 use crate::ports::{AppendError, NewEvent};
 use crate::store::requests;
 use crate::store::tracked::Tracked;
@@ -143,6 +143,7 @@ pub(super) async fn start(
     require_configured(cluster, &server.config)?;
     Box::pin(refuse_if_booked(&submission.request, &*server.log, &*server.clock)).await?;
     let mut reasons = validate(&submission, &server.commands, &*server.log, &*server.clock).await;
+    reasons.extend(window::check_new(&submission.request));
     if reasons.is_empty()
         && is_planned_later(&submission.request, &*server.clock)
         && let Some(handle) = server.handles.get(cluster)

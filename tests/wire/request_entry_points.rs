@@ -252,6 +252,12 @@ async fn every_entry_point_reads_the_same_request_or_names_the_field() {
     }
 
     let clients = Clients { rig, store, config, api, http: reqwest::Client::new() };
+    let window = json!({ "cron": "0 2 8-14 * SAT", "minutes": 60, "timeZone": "UTC" });
+    let either_day = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "window": window });
+    for reading in clients.sent(&either_day).await {
+        assert_names(&reading, &["0 2 * * SAT#2"], &either_day);
+    }
+
     for seed in 0..100 {
         let r = &mut Random::named(seed, "request");
         let (document, options) = draw(r);

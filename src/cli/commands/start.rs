@@ -33,7 +33,7 @@ use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::require_consent;
 use crate::cli::queries::heard::reader;
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::event::window::{is_open, next_opening};
+use crate::event::window::{check_new, is_open, next_opening};
 use crate::event::{Reason, UpdateRequested};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
@@ -118,6 +118,7 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     let submission = args.operation.request(&args.request, superseded, config)?;
     let commands = KnownCommands::of_client(config);
     refuse_if_invalid(&submission, &commands, log, clock).await?;
+    refuse(check_new(&submission.request).as_slice(), &submission.request)?;
 
     Box::pin(refuse_if_booked(&submission.request, log, clock)).await?;
 
@@ -265,6 +266,6 @@ pub(crate) async fn refuse_if_invalid(
     refuse(&validate(submission, commands, log, clock).await, &submission.request)
 }
 
-fn refuse(reasons: &[Reason], request: &UpdateRequested) -> Result<(), Failure> {
+pub(crate) fn refuse(reasons: &[Reason], request: &UpdateRequested) -> Result<(), Failure> {
     if reasons.is_empty() { Ok(()) } else { Err(refusal(reasons, Some(request)).during("nothing was started")) }
 }

@@ -10,7 +10,7 @@ use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 use crate::domain::reason::Code;
 use crate::domain::words::count;
-use crate::event::{Reason, Window};
+use crate::event::{Reason, UpdateRequested, Window};
 
 /// The maximum duration of a window in minutes: one week.
 const MINUTES_MAX: u32 = 7 * 24 * 60;
@@ -39,6 +39,25 @@ pub fn check(window: &Window) -> Vec<Reason> {
         bad(format!("timeZone {:?}", window.time_zone), "an IANA time zone name: `Europe/Madrid`");
     }
     reasons
+}
+
+/// Refuses a new request whose window restricts both day fields, because cron opens it on a day that matches either.
+/// A stored window must run as before, so workers, retries and rollbacks do not apply this rule.
+pub fn check_new(request: &UpdateRequested) -> Option<Reason> {
+    let window = request.window.as_ref()?;
+    // `check` reports a pattern that is invalid.
+    let openings = openings(window).ok()?;
+    let pattern = &openings.first()?.pattern;
+    if pattern.is_dom_wildcard() || pattern.is_dow_wildcard() || pattern.matches_dom_and_dow() {
+        return None;
+    }
+
+    Some(Reason::of(
+        Code::BAD_WINDOW,
+        format!("cron {:?}, which opens on each of its days of the month and on each of its weekdays", window.cron),
+        "only one kind of day",
+        "write the second Saturday as `0 2 * * SAT#2`, or require both days with a plus sign, as in `0 2 8-14 * +SAT`",
+    ))
 }
 
 /// Shortens the full names of days and months in a pattern to the three letters that every worker reads.

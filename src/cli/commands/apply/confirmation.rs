@@ -16,7 +16,7 @@ use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{form, note, print};
 use crate::cli::queries::first_write::confirm as confirm_first_write;
-use crate::event::Spec;
+use crate::event::{Spec, window};
 use crate::ports::ReadError;
 use crate::store::tracked::Tracked;
 use crate::views::plan::PlanView;
@@ -50,6 +50,11 @@ impl Apply<'_> {
         let clock = self.foreground.clock();
 
         start::refuse_if_invalid(submission, known_commands, log, clock).await?;
+        if let Some(refusal) = window::check_new(&submission.request)
+            && self.abandoned_request(&submission.request).await?.is_none()
+        {
+            start::refuse(&[refusal], &submission.request)?;
+        }
 
         let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
         let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
