@@ -28,6 +28,7 @@ use crate::support::{VERSION, config};
 const RESIZE: &str = "apply --target-type m6i.xlarge --nodes esdb-1,esdb-4 --gates afterFirst";
 const RUN_HERE: &str = "Run the update here?";
 const RESUME_HERE: &str = "Resume, and run the update here?";
+const ROLL_BACK: &str = "Roll back, and run the update here?";
 const CONFIRM: &str = " Type `yes` to confirm: ";
 /// The end of the shell's prompt, which starts with the last exit code.
 const READY: &str = " ready>";
@@ -266,7 +267,7 @@ fn one_command_rolls_back_after_apply_was_killed_at_its_question() {
     let prompt = format!("exit {}", exit::NOT_RECORDED);
     assert_shows(&terminal.until(&[READY]), &["no answer within 30 s", "--answers", &prompt]);
 
-    terminal.runs("rollback").confirms(RUN_HERE).exits(0);
+    terminal.runs("rollback").confirms(ROLL_BACK).exits(0);
     assert_eq!(terminal.events("ApprovalGranted").len(), 0);
     assert_eq!(terminal.resized(), 0);
     assert!(terminal.runs("rollback").exits(exit::NOT_RECORDED).contains("already rolled back"));
@@ -307,7 +308,7 @@ fn one_command_each_cancels_retries_and_approves() {
     assert_eq!(terminal.resized(), 3);
 
     // A rollback of the retry leaves out the node that the cancelled update resized.
-    let shown = terminal.runs("rollback").asks("Roll back, and run the update here?");
+    let shown = terminal.runs("rollback").asks(ROLL_BACK);
     assert!(shown.contains("esdb-4 keeps m6i.xlarge"), "{shown}");
 }
 

@@ -4,7 +4,7 @@
 use std::fs;
 
 use super::tutorial::{CUT, Step, steps, words};
-use super::{RUN_HERE, Terminal};
+use super::{ROLL_BACK, Terminal};
 use crate::fixture::screen::render;
 use crate::fixture::{FILE, Fixture, exit};
 
@@ -112,7 +112,7 @@ fn the_page_takes_a_secure_cluster_to_its_first_resize() {
                 output
             }
             ["esdb-rollout", "rollback"] => {
-                let question = enter(&mut terminal, step.command).asks(RUN_HERE);
+                let question = enter(&mut terminal, step.command).asks(ROLL_BACK);
                 question + &terminal.types("yes\n").exits(0)
             }
             ["esdb-rollout", _] => enter(&mut terminal, step.command).exits(0),
@@ -151,6 +151,6 @@ fn the_readme_resizes_a_secure_cluster_and_undoes_that() {
     enter(&mut terminal, apply).confirms(FIRST_WRITE).confirms(APPLY).exits(0);
     assert_eq!(resized_nodes(&terminal), NODES);
 
-    enter(&mut terminal, rollback).confirms("Roll back, and run the update here?").exits(0);
+    enter(&mut terminal, rollback).confirms(ROLL_BACK).exits(0);
     assert_eq!(resized_nodes(&terminal), 0);
 }

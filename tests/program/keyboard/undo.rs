@@ -5,12 +5,10 @@ use axum::http::header::CONTENT_TYPE;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::{CONFIRM, CTRL_C, READY, RESIZE, RUN_HERE, STAGING, Terminal, assert_shows};
+use super::{CONFIRM, CTRL_C, READY, RESIZE, ROLL_BACK, RUN_HERE, STAGING, Terminal, assert_shows};
 use crate::fixture::process::assert_outcome;
 use crate::fixture::simulator::FORM;
 use crate::fixture::{FILE, Fixture, exit, wait_until};
-
-const ROLL_BACK: &str = "Roll back, and run the update here?";
 
 /// The last `apply` command that an output suggests, without the program's name.
 fn last_apply(shown: &str) -> String {
@@ -61,6 +59,32 @@ fn a_rollback_that_is_interrupted_and_repeated_goes_back() {
     terminal.runs("rollback").confirms("Cancel it?").exits(0);
     assert!(terminal.fixture.run_ok(&["history", request.trim()]).contains("CancelRequested"));
     terminal.runs("rollback").exits(exit::NOT_RECORDED);
+}
+
+#[test]
+fn a_rollback_without_an_id_records_nothing_before_its_answer() {
+    let mut terminal = Terminal::open();
+    let resize = ["apply", "--target-type", "m6i.xlarge", "--gates", "afterFirst", "--by", "bob", "--yes"];
+    assert_outcome(terminal.fixture.outcome(&resize), exit::NEEDS_OPERATOR, &[]);
+    let resize = terminal.latest();
+
+    let shown = terminal.runs("rollback").asks(ROLL_BACK);
+    assert!(terminal.events("RollbackRequested").is_empty(), "{shown}");
+    assert_shows(&shown, &[&resize[..8], "by bob", "This returns its nodes to m6i.large"]);
+    assert!(terminal.types("no\n").exits(exit::NOT_RECORDED).contains("nothing was changed"));
+    assert!(terminal.events("RollbackRequested").is_empty());
+
+    // With an ID, it records first. The question is then only about running it.
+    terminal.runs(&format!("rollback {resize}")).asks(RUN_HERE);
+    terminal.types("no\n").exits(0);
+    assert_eq!(terminal.events("RollbackRequested").len(), 1);
+
+    // A colleague's pause is not lifted before the answer either.
+    terminal.fixture.run_ok(&["pause", "--by", "bob"]);
+    terminal.runs("rollback").asks(ROLL_BACK);
+    assert!(terminal.events("ResumeRequested").is_empty());
+    terminal.types("yes\n").exits(0);
+    assert_eq!(terminal.resized(), 0);
 }
 
 #[test]
@@ -153,7 +177,7 @@ fn among_several_clusters_a_command_names_its_cluster_and_refuses_another() {
     terminal.types("no\n").exits(exit::NOT_RECORDED);
     assert!(terminal.events("RollbackRequested").is_empty());
 
-    terminal.runs("rollback --cluster prod").confirms(RUN_HERE).exits(0);
+    terminal.runs("rollback --cluster prod").confirms("Roll back prod, and run the update here?").exits(0);
     assert_eq!(terminal.resized(), 0);
 }
 

@@ -60,8 +60,8 @@ const ROLLBACK_HELP: &str = concat!(
     "\
 If the resize is running, each updated node returns to its previous type, one at a time and with the same safety
 checks. The update then ends as rolled back. Prints the command's revision to a pipe, and waits up to 10 s for the
-worker's response. Exits with code 3 if the worker rejects the command. An update that has not started is cancelled.
-Without an ID, a keyboard is asked first, and a script or --yes exits with code 2.
+worker's response. Exits with code 3 if the worker rejects the command. At a keyboard and without an ID, it asks first.
+An update that has not started is cancelled. Without its ID, a script or --yes exits with code 2 instead.
 
 The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
 the update instead ends with every node running, and a new update rolls the nodes back during the same window.

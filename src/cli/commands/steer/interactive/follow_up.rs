@@ -1,5 +1,5 @@
 //! `retry` and `rollback` at a keyboard. A new update is planned and shown before it is recorded. So is a command that
-//! the user may not mean: for a cluster that they did not name, or one that would only cancel an update.
+//! the user may not mean: for a cluster that they did not name, or a rollback of an update that they did not name.
 
 use super::{Accepted, Control, Outcome, Question, Silence, preview, risk};
 use crate::app::failure::Failure;
@@ -17,7 +17,7 @@ impl Control<'_> {
         let Self { log, clock, .. } = *self;
         let shown = resolve(instruction, &selection.clusters, log, clock).await?;
 
-        if self.asks_first(&shown, selection) {
+        if self.asks_first(instruction, &shown, selection) {
             let question = self.question(instruction, &shown, selection).await?;
             // The answer is about the update that was shown, even if another one is the latest by then.
             let mut named = instruction.clone();
@@ -49,16 +49,19 @@ impl Control<'_> {
     }
 
     /// Whether the command needs an answer. `--yes` replaces any but that to a cancellation.
-    fn asks_first(&self, resolved: &Resolved, selection: &Selection<'_>) -> bool {
+    fn asks_first(&self, instruction: &Instruction, resolved: &Resolved, selection: &Selection<'_>) -> bool {
         if self.yes {
             return resolved.resolution.only_cancels;
         }
 
         let is_cluster_implied = !selection.has_id() && selection.clusters.len() > 1;
+        // The update in progress may be a colleague's.
+        let is_rollback_without_an_id = matches!(instruction.verb, Verb::Rollback { of: None, .. });
         let needs_an_answer = match resolved.resolution.meaning {
             Meaning::Submit(_) => true,
-            Meaning::Append(_) if resolved.resolution.only_cancels => true,
-            Meaning::Append(_) | Meaning::Continue { resume: Some(_), .. } => is_cluster_implied,
+            Meaning::Append(_) | Meaning::Continue { resume: Some(_), .. } => {
+                is_cluster_implied || is_rollback_without_an_id
+            }
             Meaning::Continue { resume: None, .. } | Meaning::Refuse(_) => false,
         };
 
