@@ -17,8 +17,9 @@ use serde_json::{Value, json};
 use super::atom::NAME;
 use super::headers::{build_response, not_found, other_method};
 use super::node::Node;
-use super::security::{Security, User};
+use super::security::Security;
 use super::users::Caller;
+use esdb_rollout_sim::world::User;
 
 /// The values of `Access-Control-Allow-Methods`.
 const COLLECTION: &str = "POST, OPTIONS";

@@ -21,8 +21,9 @@ use super::proto::streams::batch_append_req::options::{DeadlineOption, ExpectedS
 use super::proto::streams::batch_append_resp::{Result as AppendResult, Success, success};
 use super::proto::streams::{BatchAppendReq, BatchAppendResp, batch_append_req};
 use super::status;
-use super::users::{Caller, Permission};
+use super::users::Caller;
 use esdb_rollout_sim::model::{ExpectedRevision, NotHandled, ProposedEvent, Write, WriteOutcome};
+use esdb_rollout_sim::world::Permission;
 
 /// The response stream of one call.
 pub(super) type Responses = Pin<Box<dyn Stream<Item = Result<BatchAppendResp, Status>> + Send>>;

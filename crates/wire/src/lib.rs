@@ -24,7 +24,6 @@ mod scavenge;
 mod security;
 mod ssm;
 mod status;
-mod stream_access;
 mod streams;
 mod tls;
 mod users;
@@ -44,8 +43,9 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub use self::security::{ADMINS, Hardening, OPS, Security, User};
+pub use self::security::{Hardening, Security};
 pub use self::tls::Certificates;
+pub use esdb_rollout_sim::world::{ADMINS, OPS, User};
 
 use self::accounts::Accounts;
 use self::listener::{NodeListener, RoundTrip, shutdown_requested};

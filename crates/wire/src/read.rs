@@ -19,11 +19,11 @@ use super::proto::streams::read_resp::{
 };
 use super::proto::streams::{ReadResp, read_req};
 use super::status;
-use super::users::{ALL, Caller, Permission};
+use super::users::{ALL, Caller};
 use esdb_rollout_sim::model::{
     AllStart, Direction, Filter, NotHandled, Reachability, ReadOutcome, Record, StreamPage, StreamStart,
 };
-use esdb_rollout_sim::world::{AllPage, CompiledFilter};
+use esdb_rollout_sim::world::{AllPage, CompiledFilter, Permission};
 
 /// The response stream of one call.
 pub(super) type Responses = Pin<Box<dyn Stream<Item = Result<ReadResp, Status>> + Send>>;

@@ -1,51 +1,9 @@
 //! The configuration of a secure cluster: certificates, users and hardening options.
 
-use std::fmt;
 use std::sync::Arc;
 
 use super::tls::Certificates;
-
-/// The group whose members have all permissions.
-pub const ADMINS: &str = "$admins";
-/// The group whose members can administer nodes. They have no additional access to streams.
-pub const OPS: &str = "$ops";
-
-/// A user account on the simulated cluster.
-#[derive(Clone, PartialEq, Eq)]
-pub struct User {
-    /// Login name.
-    pub name: String,
-    /// Password.
-    pub password: String,
-    /// Groups.
-    pub groups: Vec<String>,
-}
-
-impl fmt::Debug for User {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("User").field("name", &self.name).field("groups", &self.groups).finish_non_exhaustive()
-    }
-}
-
-impl User {
-    /// A user in these groups.
-    pub fn new(name: &str, password: &str, groups: &[&str]) -> User {
-        let groups = groups.iter().map(|g| (*g).to_owned()).collect();
-        User { name: name.to_owned(), password: password.to_owned(), groups }
-    }
-
-    pub(super) fn is(&self, role: &str) -> bool {
-        self.name == role || self.groups.iter().any(|g| g == role)
-    }
-
-    pub(super) fn is_admin(&self) -> bool {
-        self.is(ADMINS) || self.name == "admin"
-    }
-
-    pub(super) fn may_operate(&self) -> bool {
-        self.is_admin() || self.is(OPS) || self.name == "ops"
-    }
-}
+use esdb_rollout_sim::world::User;
 
 /// The security configuration of a cluster.
 #[derive(Clone, Debug)]

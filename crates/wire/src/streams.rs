@@ -9,9 +9,10 @@ use super::proto::streams::{
     AppendReq, AppendResp, BatchAppendReq, DeleteReq, DeleteResp, ReadReq, TombstoneReq, TombstoneResp, append_req,
     append_resp, delete_req, delete_resp, streams_server, tombstone_req, tombstone_resp,
 };
-use super::users::{Caller, Permission};
+use super::users::Caller;
 use super::{batch, node, read, status};
 use esdb_rollout_sim::model::{ExpectedRevision, Write, WriteOutcome};
+use esdb_rollout_sim::world::Permission;
 
 /// The revision that old clients use for "no stream".
 const NO_STREAM: u64 = u64::MAX;

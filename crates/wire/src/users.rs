@@ -16,8 +16,9 @@ use tonic::{Code, Status};
 use super::accounts::Accounts;
 use super::headers::not_found;
 use super::node::{self, Node, Version};
-use super::security::{Hardening, User};
+use super::security::Hardening;
 use super::status;
+use esdb_rollout_sim::world::{Permission, StreamAccess, User};
 
 /// The name of the stream that contains the whole log.
 pub(super) const ALL: &str = "$all";
@@ -63,14 +64,6 @@ impl Caller {
     }
 }
 
-/// A permission on a stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Permission {
-    Read,
-    Write,
-    Delete,
-}
-
 /// The access level that a request requires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Access {
@@ -101,7 +94,12 @@ impl Node {
         match caller {
             Caller::System => true,
             Caller::Anonymous => false,
-            Caller::User(user) => self.allows(user, permission, stream),
+            Caller::User(user) => {
+                let policies_by_default = self.security.as_ref().is_some_and(|security| security.policies_by_default);
+                self.world.with(|world| {
+                    StreamAccess { world, n: self.n, policies_by_default }.allows(user, permission, stream)
+                })
+            }
         }
     }
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::Value;
 use uuid::Uuid;
 
 use super::filter::CompiledFilter;
+use super::metadata;
 use super::scavenge::Checkpoint;
 use crate::model::{AllStart, Direction, ReadOutcome, Record, StreamPage, StreamStart};
 use esdb_rollout_core::domain::ids::ProcessId;
@@ -176,14 +176,19 @@ impl Log {
             let known = list.partition_point(|&at| at < visible);
             known.checked_sub(1).map(|last| &self.records[list[last]].record)
         });
-        let Some(Value::Object(meta)) = newest.and_then(|r| serde_json::from_slice::<Value>(&r.data).ok()) else {
-            return Retention::default();
-        };
+        let metadata = newest.map(metadata::in_effect).unwrap_or_default();
+        let positive = |key: &str| metadata[key].as_u64().filter(|value| *value > 0);
         Retention {
-            max_count: meta.get("$maxCount").and_then(Value::as_u64),
-            max_age: meta.get("$maxAge").and_then(Value::as_u64).map(Duration::from_secs),
-            truncate_before: meta.get("$tb").and_then(Value::as_u64),
+            max_count: positive("$maxCount"),
+            max_age: positive("$maxAge").map(Duration::from_secs),
+            truncate_before: metadata["$tb"].as_u64(),
         }
+    }
+
+    /// Returns whether this is the metadata stream of a stream that one of the first `visible` records has hard-deleted.
+    pub fn is_metadata_of_deleted(&self, stream: &str, visible: usize) -> bool {
+        let last = stream.strip_prefix("$$").and_then(|subject| self.last_index(subject, visible));
+        last.is_some_and(|at| self.records[at].record.revision == DELETED)
     }
 
     /// Returns whether a stream is soft-deleted, including by an uncommitted record.
@@ -201,6 +206,10 @@ impl Log {
         direction: Direction,
         max: usize,
     ) -> ReadOutcome<StreamPage> {
+        if self.is_metadata_of_deleted(stream, visible) {
+            return ReadOutcome::StreamDeleted;
+        }
+
         let list = self.streams.get(stream).map_or(&[][..], Vec::as_slice);
         let list = &list[..list.partition_point(|&at| at < visible)];
         let Some(&last_at) = list.last() else { return ReadOutcome::NoStream };

@@ -5,6 +5,7 @@
 //!
 //! Behaviour follows the source of EventStoreDB 23.10 and, where they differ, recordings of real clusters.
 
+mod access;
 mod account;
 mod auto_scaling;
 mod capacity;
@@ -19,6 +20,7 @@ mod handle;
 mod license;
 mod lifecycle;
 mod log;
+mod metadata;
 mod node;
 mod peer_calls;
 mod random;
@@ -39,6 +41,7 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
+pub use access::{ADMINS, OPS, Permission, StreamAccess, User};
 pub use auto_scaling::GroupSettings;
 pub use facts::{Facts, InstanceFacts};
 pub use filter::CompiledFilter;

@@ -216,6 +216,11 @@ impl IdCache {
         }
     }
 
+    /// Returns whether one of the events is in this stream.
+    pub fn has_stream(&self, stream: &str) -> bool {
+        self.events.values().any(|(written_to, _)| written_to == stream)
+    }
+
     /// Returns the revision of the event with this id in this stream.
     pub fn revision(&self, id: &Uuid, stream: &str) -> Option<u64> {
         let (written_to, revision) = self.events.get(id)?;

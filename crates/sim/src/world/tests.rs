@@ -402,6 +402,8 @@ fn writes_check_the_expected_revision_and_are_idempotent() {
     let read = |w: &World, from, direction| w.read_stream(l, LEADER_ONLY, "s", from, direction, 100);
     assert_eq!(read(&w, StreamStart::Start, Direction::Forwards), ReadOutcome::NoStream);
     assert_eq!(w.append_one(l, "s", StreamExists, 5), WriteOutcome::StreamDeleted);
+    assert_eq!(revision_of(&w.append_one(l, "s", NoStream, 1)), Some(0), "the hidden first event is acknowledged");
+    assert_eq!(read(&w, StreamStart::Start, Direction::Forwards), ReadOutcome::NoStream);
     assert_eq!(revision_of(&w.append_one(l, "s", NoStream, 5)), Some(4));
     let ReadOutcome::Found(page) = read(&w, StreamStart::Start, Direction::Forwards) else { panic!("it exists again") };
     assert_eq!(page.records.len(), 1);
@@ -423,11 +425,33 @@ fn writes_check_the_expected_revision_and_are_idempotent() {
     };
     assert_eq!(page.records.len(), 1, "a metastream shows its last event only");
 
+    // Void metadata, and a limit of 0, hide nothing.
+    let ignored = [
+        (true, r#"{"$maxCount":0,"$maxAge":0}"#),
+        (true, r#"{"$maxCount":1,"$maxAge":"60"}"#),
+        (true, r#"{"$maxCount":1,"$acl":{"$r":null}}"#),
+        (false, r#"{"$maxCount":1}"#),
+    ];
+    for ((is_json, data), id) in ignored.into_iter().zip(61..) {
+        let rule = ProposedEvent { is_json, data: data.into(), ..event(id) };
+        assert!(matches!(w.write(l, LEADER_ONLY, "$$s", Any, Write::Append(vec![rule])), WriteStart::Pending(_)));
+        w.pass(0.1);
+        let ReadOutcome::Found(page) = read(&w, StreamStart::Start, Direction::Forwards) else { panic!("it exists") };
+        assert_eq!(page.records.len(), 9, "{data}");
+    }
+
     // A tombstone is permanent.
     assert!(matches!(w.write(l, LEADER_ONLY, "s", Any, Write::Tombstone), WriteStart::Pending(_)));
     w.pass(0.1);
     assert_eq!(read(&w, StreamStart::Start, Direction::Forwards), ReadOutcome::StreamDeleted);
     assert_eq!(w.append_one(l, "s", Any, 70), WriteOutcome::StreamDeleted);
+
+    // It takes the metadata along, which only a leader that has written it before can still write.
+    let metadata = w.read_stream(l, LEADER_ONLY, "$$s", StreamStart::End, Direction::Backwards, 1);
+    assert_eq!(metadata, ReadOutcome::StreamDeleted);
+    assert!(revision_of(&w.append_one(l, "$$s", Any, 71)).is_some());
+    assert!(matches!(w.write(l, LEADER_ONLY, "t", Any, Write::Tombstone), WriteStart::Pending(_)));
+    assert_eq!(w.append_one(l, "$$t", Any, 72), WriteOutcome::StreamDeleted);
 
     // `$all` contains every record except epoch records.
     let filter = CompiledFilter::stream_prefixes(&["s"]);

@@ -335,13 +335,21 @@ impl World {
             return Check::Refused(WriteOutcome::StreamDeleted);
         }
 
+        // A process that has written the metadata before the hard delete still has its revision cached.
+        let is_cached = || self.nodes[n].process.as_ref().is_some_and(|process| process.ids.has_stream(stream));
+        if log.is_metadata_of_deleted(stream, usize::MAX) && !is_cached() {
+            return Check::Refused(WriteOutcome::StreamDeleted);
+        }
+
         let wrong = || Check::Refused(WriteOutcome::WrongExpectedVersion { current });
         let deleted = log.is_soft_deleted(stream);
         let next = current.map_or(0, |c| c + 1);
         let write = Check::Write { next, undelete: deleted };
         match expected {
             ExpectedRevision::StreamExists if deleted => Check::Refused(WriteOutcome::StreamDeleted),
-            ExpectedRevision::Any | ExpectedRevision::NoStream if deleted => write,
+            // The server compares the id with revision 0, although the soft delete hides that.
+            ExpectedRevision::NoStream if deleted => self.check_duplicate(n, stream, 0, events).unwrap_or(write),
+            ExpectedRevision::Any if deleted => write,
             ExpectedRevision::StreamExists if current.is_none() => wrong(),
             ExpectedRevision::Any | ExpectedRevision::StreamExists => {
                 self.check_ids(n, stream, events).unwrap_or(write)

@@ -2,32 +2,75 @@
 //! (`LegacyStreamPermissionAssertion`, `StreamBasedAuthorizationPolicyRegistry`, `StreamPolicyAssertion`).
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::node::Node;
-use super::security::{OPS, User};
-use super::users::Permission;
-use esdb_rollout_sim::model::{Direction, ReadOutcome, StreamStart};
+use super::World;
+use super::license::is_at_least;
+use super::metadata::{self, PERMISSIONS, Roles, roles_in};
+use crate::model::{Direction, NodeIx, ReadOutcome, Record, StreamStart};
 
 /// The role that includes every user. It excludes anonymous callers, because `AllowAnonymousStreamAccess` is off.
 const EVERYBODY: &str = "$all";
 
-/// The keys that an ACL may have, and that every stream policy must have.
-const KEYS: [&str; 5] = ["$r", "$w", "$d", "$mr", "$mw"];
-
 /// How many events are searched for the latest valid settings or policy.
 const HISTORY: usize = 100;
 
-/// The roles that have each permission.
-type Acl = BTreeMap<String, Roles>;
+/// The group whose members have all permissions.
+pub const ADMINS: &str = "$admins";
+/// The group whose members can administer nodes. They have no additional access to streams.
+pub const OPS: &str = "$ops";
 
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Roles {
-    One(String),
-    Several(Vec<String>),
+/// A user account on the simulated cluster.
+#[derive(Clone, PartialEq, Eq)]
+pub struct User {
+    /// Login name.
+    pub name: String,
+    /// Password.
+    pub password: String,
+    /// Groups.
+    pub groups: Vec<String>,
+}
+
+impl fmt::Debug for User {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("User").field("name", &self.name).field("groups", &self.groups).finish_non_exhaustive()
+    }
+}
+
+impl User {
+    /// A user in these groups.
+    pub fn new(name: &str, password: &str, groups: &[&str]) -> User {
+        let groups = groups.iter().map(|g| (*g).to_owned()).collect();
+        User { name: name.to_owned(), password: password.to_owned(), groups }
+    }
+
+    fn is(&self, role: &str) -> bool {
+        self.name == role || self.groups.iter().any(|g| g == role)
+    }
+
+    /// Whether the user has all permissions.
+    pub fn is_admin(&self) -> bool {
+        self.is(ADMINS) || self.name == "admin"
+    }
+
+    /// Whether the user can administer nodes.
+    pub fn may_operate(&self) -> bool {
+        self.is_admin() || self.is(OPS) || self.name == "ops"
+    }
+}
+
+/// A permission on a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permission {
+    /// Read or subscribe.
+    Read,
+    /// Append.
+    Write,
+    /// Delete, softly or permanently.
+    Delete,
 }
 
 /// The data of a `$policy-updated` event.
@@ -61,7 +104,7 @@ impl Policies {
         let used_policies_exist = used_names.all(|name| self.stream_policies.contains_key(name));
         let rules_have_prefixes = self.stream_rules.iter().all(|rule| !rule.starts_with.is_empty());
         let policies_are_complete =
-            self.stream_policies.values().all(|policy| KEYS.iter().all(|key| policy.contains_key(*key)));
+            self.stream_policies.values().all(|policy| PERMISSIONS.iter().all(|key| policy.contains_key(*key)));
         used_policies_exist && rules_have_prefixes && policies_are_complete
     }
 
@@ -88,11 +131,11 @@ enum Mechanism {
 
 impl Mechanism {
     /// Returns the mechanism that an event selects, if it is a valid change of the settings.
-    fn selected_by(event: &Event) -> Option<Mechanism> {
+    fn selected_by(event: &Record) -> Option<Mechanism> {
         if event.event_type != "$authorization-policy-changed" {
             return None;
         }
-        match event.data["streamAccessPolicyType"].as_str() {
+        match json_of(event)["streamAccessPolicyType"].as_str() {
             Some("acl") => Some(Mechanism::Acls),
             Some("streampolicy") => Some(Mechanism::Policies),
             Some("system-fallback") => Some(Mechanism::AdminsOnly),
@@ -101,41 +144,25 @@ impl Mechanism {
     }
 }
 
-/// An event of a settings, policy or metadata stream.
-struct Event {
-    event_type: String,
-    /// Whether the content type is JSON. The server requires that only of metadata.
-    is_json: bool,
-    /// `Null` if the data is not JSON.
-    data: Value,
+/// The data of a settings or policy event, whatever its content type. `Null` if it is not JSON.
+fn json_of(event: &Record) -> Value {
+    serde_json::from_slice(&event.data).unwrap_or_default()
 }
 
-impl Event {
-    /// Returns whether the server accepts this event as a stream's metadata. One invalid field voids all the others.
-    fn is_valid_metadata(&self) -> bool {
-        let Some(fields) = self.data.as_object() else { return false };
-        self.is_json && fields.iter().all(|(key, value)| is_valid_metadata_field(key, value))
-    }
+/// The rules of access to streams, as one node applies them.
+#[derive(Debug)]
+pub struct StreamAccess<'a> {
+    /// The world of the node.
+    pub world: &'a World,
+    /// The node.
+    pub n: NodeIx,
+    /// Whether stream policies apply unless an event selects ACLs (`Authorization:DefaultPolicyType`).
+    pub policies_by_default: bool,
 }
 
-fn is_valid_metadata_field(key: &str, value: &Value) -> bool {
-    match key {
-        "$maxCount" | "$maxAge" | "$tb" | "$cacheControl" => value.is_i64(),
-        "$tmp" => value.is_boolean(),
-        "$acl" => Acl::deserialize(value).is_ok_and(|acl| acl.keys().all(|key| KEYS.contains(&key.as_str()))),
-        _ => true,
-    }
-}
-
-/// Returns the roles that have the permission `key` in an ACL.
-fn roles_in(acl: &Value, key: &str) -> Option<Roles> {
-    let mut acl = Acl::deserialize(acl).ok()?;
-    acl.remove(key)
-}
-
-impl Node {
+impl StreamAccess<'_> {
     /// Returns whether a user has this permission, according to this node's copy of the log.
-    pub(super) fn allows(&self, user: &User, permission: Permission, stream: &str) -> bool {
+    pub fn allows(&self, user: &User, permission: Permission, stream: &str) -> bool {
         // Access to a metadata stream is governed by the metadata permissions of the stream that it describes.
         // Not even an admin can delete one.
         let (stream, key) = match (stream.strip_prefix("$$"), permission) {
@@ -158,7 +185,7 @@ impl Node {
     }
 
     fn mechanism(&self) -> Mechanism {
-        if !self.version.at_least(24, 10) {
+        if !is_at_least(self.world.server_version(self.n), 24, 10) {
             return Mechanism::Acls;
         }
 
@@ -166,7 +193,7 @@ impl Node {
         match events.iter().find_map(Mechanism::selected_by) {
             Some(mechanism) => mechanism,
             None if !events.is_empty() => Mechanism::AdminsOnly,
-            None if self.security.as_ref().is_some_and(|security| security.policies_by_default) => Mechanism::Policies,
+            None if self.policies_by_default => Mechanism::Policies,
             None => Mechanism::Acls,
         }
     }
@@ -175,7 +202,7 @@ impl Node {
     fn policies(&self) -> Option<Policies> {
         let events = self.newest("$policies", HISTORY).into_iter();
         let updates = events.filter(|event| event.event_type == "$policy-updated");
-        updates.filter_map(|event| Policies::deserialize(event.data).ok()).find(Policies::is_valid)
+        updates.filter_map(|event| Policies::deserialize(json_of(&event)).ok()).find(Policies::is_valid)
     }
 
     /// Each permission comes from the first that defines it: the stream's ACL, the default ACL, the built-in default.
@@ -194,31 +221,20 @@ impl Node {
 
     /// Returns the roles for `key` in a stream's own ACL.
     fn own_roles(&self, stream: &str, key: &str) -> Option<Roles> {
-        let metadata = self.newest(&format!("$${stream}"), 1).pop()?;
-        if !metadata.is_valid_metadata() {
-            return None;
-        }
-        roles_in(&metadata.data["$acl"], key)
+        let event = self.newest(&format!("$${stream}"), 1).pop()?;
+        roles_in(&metadata::in_effect(&event)["$acl"], key)
     }
 
     /// Returns the roles for `key` in the default ACL that the settings have in `field`.
     fn default_roles(&self, field: &str, key: &str) -> Option<Roles> {
         let settings = self.newest("$settings", 1).pop()?;
-        roles_in(&settings.data[field], key)
+        roles_in(&json_of(&settings)[field], key)
     }
 
     /// Returns a stream's last events, newest first.
-    fn newest(&self, stream: &str, count: usize) -> Vec<Event> {
-        match self.world.with(|w| w.read_stream(self.n, false, stream, StreamStart::End, Direction::Backwards, count)) {
-            ReadOutcome::Found(page) => page
-                .records
-                .into_iter()
-                .map(|record| Event {
-                    event_type: record.event_type,
-                    is_json: record.is_json,
-                    data: serde_json::from_slice(&record.data).unwrap_or(Value::Null),
-                })
-                .collect(),
+    fn newest(&self, stream: &str, count: usize) -> Vec<Record> {
+        match self.world.read_stream(self.n, false, stream, StreamStart::End, Direction::Backwards, count) {
+            ReadOutcome::Found(page) => page.records,
             // A node that cannot read yet uses the built-in default, so it may deny a request that it allows later.
             ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
         }
