@@ -19,7 +19,7 @@ use esdb_rollout_core::lifecycle::steps::answer_command;
 use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_core::update::{Activity, History};
 use esdb_rollout_rig::tap::{Kind as CallKind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lifecycle_types, quick_world, request};
+use esdb_rollout_rig::{Rig, lifecycle_types, quick_world, quick_world_in, request};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
 use esdb_rollout_store::checkpoint::Checkpoint;
 use esdb_rollout_worker::{Limits, Stop, Worker, WorkerError};
@@ -330,7 +330,7 @@ fn malformed(incarnation: Uuid) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
 /// Creates two clusters that share the first one's event store, and a worker for both.
 fn two_clusters(seed: u64) -> (Rig, Rig, Worker) {
     let one = Rig::new(quick_world(seed));
-    let other = Rig::new(quick_world(seed + 1000));
+    let other = Rig::new(quick_world_in(2, seed + 1000));
     let other = Rig { log: one.log.clone(), clock: one.clock.clone(), ..other };
 
     let mut worker = one.worker(0);
