@@ -201,7 +201,9 @@ class Examples(unittest.TestCase):
         config = self.env.pop("ESDB_ROLLOUT_CONFIG")
         self.spawn("sim", ROLLOUT, "sim", *options, self.env["AWS_ENDPOINT_URL"], "--write-config", config)
         self.env["ESDB_ROLLOUT_CONFIG"] = config
-        self.wait_until("sim", lambda: Path(config).exists() and self.spawn("init", ROLLOUT, "init").wait() == 0)
+        self.wait_until("sim", lambda: Path(config).exists() and "[clusters.sim]" in Path(config).read_text())
+        Path(config).write_text(Path(config).read_text().replace("[clusters.sim", "[clusters.eventstore-sim"))
+        self.wait_until("sim", lambda: self.spawn("init", ROLLOUT, "init").wait() == 0)
         self.spawn("worker", ROLLOUT, "worker", "--name=w1")
         judge = Judge(self.instances)
         judge.start()

@@ -189,7 +189,7 @@ fn configuration_examples_parse() {
     }
 
     for block in &parts {
-        let block = format!("[clusters.prod]\nseeds = [\"a\"]\n{block}");
+        let block = format!("[clusters.eventstore-prod]\nseeds = [\"a\"]\n{block}");
         Config::parse(Path::new("x.toml"), &block).unwrap_or_else(|e| panic!("{e}\n{block}"));
     }
 }

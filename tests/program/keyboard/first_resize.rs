@@ -14,7 +14,7 @@ const README: &str = include_str!("../../../README.md");
 const ADDRESS: &str = "node1.example.com:2113";
 const MAX_COMMANDS: usize = 10;
 const NODES: usize = 4;
-const FIRST_WRITE: &str = "Write to cluster prod?";
+const FIRST_WRITE: &str = "Write to cluster eventstore-prod?";
 const APPLY: &str = "Apply this plan?";
 const APPROVE: &str = "Approve?";
 
@@ -140,6 +140,7 @@ fn the_readme_resizes_a_secure_cluster_and_undoes_that() {
     let commands = Vec::from_iter(README.lines().filter(|line| line.starts_with("esdb-rollout ")));
     let [setup, plan, apply, rollback, ..] = commands[..] else { panic!("too few commands: {commands:?}") };
     let mut terminal = new_user();
+    tag_instances(&terminal.fixture, "Cluster", "eventstore-prod");
     set_up(&mut terminal, setup);
 
     // README announces this refusal.

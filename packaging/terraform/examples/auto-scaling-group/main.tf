@@ -85,7 +85,7 @@ module "resize" {
   source     = "../../resize"
   depends_on = [aws_autoscaling_group.nodes, module.worker_role]
 
-  cluster       = var.cluster
+  cluster       = local.name
   instance_type = var.instance_type
   current_types = [aws_launch_template.node.instance_type]
 }

@@ -73,7 +73,7 @@ module "resize" {
   source     = "../../resize"
   depends_on = [module.worker_role]
 
-  cluster       = var.cluster
+  cluster       = local.cluster_tag
   instance_type = var.instance_type
   current_types = [for node in aws_instance.node : node.instance_type]
 }

@@ -5,7 +5,7 @@ variable "instance_type" {
 }
 
 variable "cluster" {
-  description = "The cluster's name in the worker's configuration."
+  description = "The end of the cluster's name. The instances' tag and the worker's configuration have eventstore-CLUSTER."
   type        = string
   default     = "prod"
 }
