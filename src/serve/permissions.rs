@@ -98,6 +98,14 @@ impl Caller {
 
     /// Checks that the caller may send `command` to an update in this state, and returns the caller's name.
     pub fn authorize(&self, command: SteeringCommand, state: &State) -> Result<&str, ApiProblem> {
+        // Retrying an ended or held update runs its operation on the remaining nodes. Retrying a park only continues it.
+        if command == SteeringCommand::Retry
+            && (state.end.is_some() || state.held())
+            && let Some(request) = &state.request
+        {
+            self.authorize_operation(&request.spec)?;
+        }
+
         match command {
             SteeringCommand::Approve => {
                 let is_data_unknown = state.awaited.as_ref().is_some_and(|awaited| awaited.gate == Gate::DataUnknown);
@@ -162,7 +170,7 @@ mod tests {
 
     use super::*;
     use crate::domain::ids::Revision;
-    use crate::lifecycle::state::AwaitedApproval;
+    use crate::lifecycle::state::{AwaitedApproval, FirstFailure};
 
     fn state(by: Option<&str>, gate: Gate) -> State {
         let request = serde_json::from_value(json!({ "cluster": "prod", "by": by })).unwrap();
@@ -200,6 +208,29 @@ mod tests {
             assert_eq!(both.authorize(SteeringCommand::Approve, &state), Ok("Ada"));
             let problem = neither.authorize(SteeringCommand::Approve, &state).unwrap_err();
             assert!(problem.error.contains("`approve`") && problem.remedy.contains("--tokens"), "{problem:?}");
+        }
+    }
+
+    #[test]
+    fn retrying_a_held_command_requires_run() {
+        let update = |strategy: &str, is_held: bool| {
+            let run = if strategy == "Command" { json!({ "command": "patch" }) } else { json!(null) };
+            let request = json!({ "cluster": "prod", "strategy": strategy, "run": run, "onFailure": "hold" });
+            let failure = FirstFailure { code: "commandFailed".into(), remedy: String::new(), revision: Revision(7) };
+            let request = crate::codec::ParsedRequest::read(request).unwrap().request;
+            State { request: Some(request), failure: is_held.then_some(failure), ..State::default() }
+        };
+        let steers = Caller::new("ada", [Permission::Steer, Permission::Approve]);
+        let runs = Caller::new("ada", [Permission::Steer, Permission::Run]);
+        let held = update("Command", true);
+
+        assert!(steers.authorize(SteeringCommand::Retry, &held).unwrap_err().error.contains("`run`"));
+        assert_eq!(runs.authorize(SteeringCommand::Retry, &held), Ok("ada"));
+        for command in SteeringCommand::ALL.into_iter().filter(|command| *command != SteeringCommand::Retry) {
+            assert_eq!(steers.authorize(command, &held), Ok("ada"), "{command}");
+        }
+        for other in [update("Command", false), update("Ec2InstanceReboot", true)] {
+            assert_eq!(steers.authorize(SteeringCommand::Retry, &other), Ok("ada"));
         }
     }
 

@@ -101,10 +101,6 @@ impl UpdateView {
 
         let mut commands = offered(&loaded.tracked);
         commands.retain(|command| caller.authorize(*command, state).is_ok());
-        // The retry of an ended update requests its operation again.
-        if has_ended && caller.authorize_operation(update.spec()).is_err() {
-            commands.retain(|command| *command != SteeringCommand::Retry);
-        }
         let skipped = gate_override(update);
         let may_roll_back = commands.contains(&SteeringCommand::Rollback);
         let rollback_steps = if may_roll_back { rollback_steps(state, &account.status) } else { Vec::new() };
