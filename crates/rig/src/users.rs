@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::{
@@ -40,7 +41,10 @@ impl LoggedIn {
     /// Whether the leader allows it. Without a leader, the call itself fails.
     fn may(&self, permission: Permission, stream: &str) -> bool {
         self.world.with(|world| {
-            let Some(n) = world.leader() else { return true };
+            // A node takes a leader's requests shortly before and after it leads, too.
+            let acts_as_leader =
+                |n: &usize| matches!(world.own_state(*n), NodeState::PreLeader | NodeState::ResigningLeader);
+            let Some(n) = world.leader().or_else(|| (0..world.node_count()).find(acts_as_leader)) else { return true };
             StreamAccess { world, n, policies_by_default: false }.allows(&self.user, permission, stream)
         })
     }
