@@ -8,10 +8,11 @@ use esdb_rollout_sim::world::Spelling::{Private, Public};
 use esdb_rollout_sim::world::{Random, Shape};
 
 use crate::bugs::Bug;
+use crate::lasting::{Damage, LastingFault};
 use crate::parallel::on_all_processors;
 use crate::play::{Played, play};
-use crate::scenario::{Act, Command, FaultKind, Planned, Scenario, Side, Site};
-use crate::{apply, canary, groups, maintenance, shapes};
+use crate::scenario::{Act, Command, Cue, FaultKind, Planned, Scenario, Side, Site};
+use crate::{apply, canary, groups, maintenance, reverted, shapes};
 
 #[track_caller]
 fn assert_no_violations(played: &Played) {
@@ -100,6 +101,21 @@ fn the_end_of_an_unfinished_task_waits_to_know_which_nodes_run() {
 }
 
 #[test]
+fn an_update_completes_without_a_replica_that_was_reverted_and_then_terminated() {
+    let seconds = Duration::from_secs;
+    let mut s = Scenario { heal_at: seconds(180), ..Scenario::calm(7) };
+    s.request["nodes"] = serde_json::json!(["esdb-4", "esdb-1"]);
+    // The rule `result` excuses a type that changed in the last 30 s.
+    s.world.ec2_start = seconds(40);
+    reverted::add(&mut s, Duration::ZERO);
+    s.cued.push((Cue::SecondNode, seconds(10), Act::Breaks(LastingFault::Node(3, Damage::Terminated))));
+
+    let played = play(&s, None);
+    assert_completed_without_violations(&played);
+    assert_trace_lacks(&played, "ForeignChangeSeen");
+}
+
+#[test]
 fn a_worker_that_reaches_no_node_reports_the_voter_that_the_plan_found_missing() {
     let mut s =
         Scenario { workers: 2, worker_starts: vec![Duration::ZERO, Duration::from_secs(20)], ..Scenario::calm(7) };
@@ -179,6 +195,26 @@ fn clusters_of_one_and_two_voters_are_updated() {
             let planned = Some(Planned { site: Site::Append, at, wrong });
             assert_each_node_is_updated_once(&Scenario { planned, ..few_voters(1, 0) });
         }
+    }
+}
+
+/// No peer is left to report the replica as dead. It fails long before the pause ends, or just before.
+#[test]
+fn a_sole_voter_that_is_down_is_not_selected_after_its_replica_has_failed() {
+    let seconds = Duration::from_secs;
+    for replica_exits_at in [30, 55] {
+        let mut s = Scenario { heal_at: seconds(90), ..few_voters(1, 1) };
+        s.acts = vec![
+            (seconds(5), Act::Command(Command::Pause)),
+            (seconds(30), Act::Exit(0)),
+            (seconds(replica_exits_at), Act::Exit(1)),
+            (seconds(60), Act::Command(Command::Resume)),
+        ];
+
+        let played = play(&s, None);
+        assert_completed_without_violations(&played);
+        assert_trace_has(&played, "UpdateParked code=replicaFailed");
+        assert!(seconds_at(&played.trace, "NodeSelected esdb-1") > Some(90.0), "{}", played.trace);
     }
 }
 

@@ -11,7 +11,7 @@ use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::membership::RESTORE_ROUTE;
 use crate::domain::reason::{Code, MEMBER_DOWN};
 use crate::domain::time::lasting;
-use crate::domain::verdict::MemberVerdict;
+use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::event::{CheckOutcome, GateName, LeftOutCause, NodeResult, Operation, PlannedMember, ReplicaLeftOut, Role};
 use crate::update::Decision;
 
@@ -21,7 +21,36 @@ const STARTS_WITHIN: Duration = Duration::from_mins(5);
 impl DecisionContext<'_> {
     /// The gate for the replicas that cannot be updated.
     pub(super) fn failed_replicas(&self, next: &NodeName) -> Option<Decision> {
-        self.down_replicas(next).or_else(|| self.unreachable_replica(next)).or_else(|| self.skip_absent_replica(next))
+        self.down_replicas(next)
+            .or_else(|| self.unreachable_replica(next))
+            .or_else(|| self.skip_absent_replica(next))
+            .or_else(|| self.silent_replica(next))
+    }
+
+    /// Blocks beside a selected replica that may have failed. A sole voter that is down is proposed without the
+    /// agreement that would wait for that replica, and leaves no peer to confirm a failure.
+    fn silent_replica(&self, next: &NodeName) -> Option<Decision> {
+        if self.update.is_rollback() || self.is_overridden(GateName::ReplicaFailed) {
+            return None;
+        }
+
+        let cluster = self.lifecycle_context()?.cluster;
+        for node in &cluster.plan.order {
+            let replica = self.state.member(node)?;
+            if replica.role != Role::ReadOnlyReplica || node == next || !self.has_failed(replica) {
+                continue;
+            }
+            let MemberVerdict::Unknown(uncertainty) = cluster.verdict(node) else { continue };
+            if uncertainty != Uncertainty::NoPeer {
+                return Some(self.wait(Some(node), Code::ANSWER_AWAITED, format!("waiting for {node} to respond")));
+            }
+
+            let found = format!("the replica {node} does not respond, and neither does any other node");
+            let repair = replica_repair(self.replica_instance(node));
+            let skips = !self.state.results.contains_key(node);
+            return Some(self.park_for_replicas(Code::REPLICA_FAILED, found, &repair, skips));
+        }
+        None
     }
 
     /// Leaves out the next node, if it is a replica that is unreachable or was replaced.
