@@ -80,11 +80,11 @@ fn add_limit(request: &mut Value, limit: Duration) {
     request["startWithinSeconds"] = json!(limit.as_secs());
 }
 
-/// Adds up to three bookings to some later seeds, or with `ESDB_ROLLOUT_BOOKINGS` to all whose resize has only standing
+/// Adds up to three bookings to some seeds, or with `ESDB_ROLLOUT_BOOKINGS` to all whose resize has only standing
 /// workers, and no operator who makes requests. Must be called after the other generators.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "bookings");
-    let is_drawn = (r.percent(50) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_BOOKINGS").is_some();
+    let is_drawn = r.percent(50) || std::env::var_os("ESDB_ROLLOUT_BOOKINGS").is_some();
     let is_resize = operation_of(s.request["strategy"].as_str()) == "Ec2InstanceTypeUpdate";
     let has_own_types = ["fallbackTypes", "canary"].iter().any(|key| s.request.get(key).is_some());
     let has_own_operator = s.applies > 0 || s.on_call_after.is_some() || s.undo.is_some();

@@ -15,20 +15,20 @@ pub fn draw(s: &mut Scenario) {
     }
 }
 
-/// Adds it to some later seeds, or with `ESDB_ROLLOUT_DENIED_PEERS` to all.
+/// Adds it to some seeds, or with `ESDB_ROLLOUT_DENIED_PEERS` to all.
 fn draw_denying_node(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "denied peers");
-    let is_drawn = (r.percent(8) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_DENIED_PEERS").is_some();
+    let is_drawn = r.percent(8) || std::env::var_os("ESDB_ROLLOUT_DENIED_PEERS").is_some();
     if is_drawn {
         add(s, r.below(s.world.names.len() as u64) as usize);
         s.shape.metrics = draw_metrics(&mut r);
     }
 }
 
-/// Adds it to some later seeds, or with `ESDB_ROLLOUT_DENIED_NODE` to all.
+/// Adds it to some seeds, or with `ESDB_ROLLOUT_DENIED_NODE` to all.
 fn draw_denied_node(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "denied node");
-    let is_drawn = (r.percent(8) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_DENIED_NODE").is_some();
+    let is_drawn = r.percent(8) || std::env::var_os("ESDB_ROLLOUT_DENIED_NODE").is_some();
     if is_drawn {
         let n = r.below(s.world.names.len() as u64) as usize;
         add_denied(s, n, if r.percent(60) { DeniedNode::CatchesUp } else { DeniedNode::StaysUnknown });

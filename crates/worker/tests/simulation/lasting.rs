@@ -153,10 +153,10 @@ fn draw_damage(r: &mut Random) -> Damage {
     r.pick(&damages).expect("the list is not empty")
 }
 
-/// Makes EC2 forget the terminated instances of some later seeds, or with `ESDB_ROLLOUT_FORGOTTEN` of all.
+/// Makes EC2 forget the terminated instances of some seeds, or with `ESDB_ROLLOUT_FORGOTTEN` of all.
 pub fn draw_forgetting(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "forgetting");
-    let is_drawn = (r.percent(40) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_FORGOTTEN").is_some();
+    let is_drawn = r.percent(40) || std::env::var_os("ESDB_ROLLOUT_FORGOTTEN").is_some();
     // Only the operator of lasting faults cancels a parked update.
     if !is_drawn || s.on_call_after.is_none() {
         return;
@@ -166,11 +166,11 @@ pub fn draw_forgetting(s: &mut Scenario) {
     s.acts.sort_by_key(|(at, _)| *at);
 }
 
-/// In some later seeds with a command, or with `ESDB_ROLLOUT_REPLACING` in all, that command replaces the instance of
+/// In some seeds with a command, or with `ESDB_ROLLOUT_REPLACING` in all, that command replaces the instance of
 /// a node, instead of the node's lasting fault.
 pub fn draw_replacing_command(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "replacing command");
-    let is_drawn = (r.percent(40) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_REPLACING").is_some();
+    let is_drawn = r.percent(40) || std::env::var_os("ESDB_ROLLOUT_REPLACING").is_some();
     let is_command = s.request["run"].is_object();
     // A group's replacement gets another address.
     if !is_drawn || !is_command || s.groups.is_some() || s.world.voters < 3 {

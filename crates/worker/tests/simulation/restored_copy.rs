@@ -52,12 +52,12 @@ const ENDS_WITHIN: Duration = Duration::from_secs(45);
 
 const ENDS: [&str; 4] = ["UpdateCompleted", "UpdateFailed", "UpdateCancelled", "UpdateSuperseded"];
 
-/// Adds a copy to some later seeds, or with `ESDB_ROLLOUT_COPY` to all with three or more voters. In half of them, the
+/// Adds a copy to some seeds, or with `ESDB_ROLLOUT_COPY` to all with three or more voters. In half of them, the
 /// copy's operator also sends a request to the original's event store. In some, the original is stopped at the restore,
 /// or EC2 does not list the copy.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "restored copy");
-    let is_drawn = (r.percent(8) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_COPY").is_some();
+    let is_drawn = r.percent(8) || std::env::var_os("ESDB_ROLLOUT_COPY").is_some();
     if !is_drawn || s.world.voters < 3 {
         return;
     }

@@ -26,10 +26,10 @@ pub const INTRUDERS_HEARTBEATS: &str = "updateWorker-intruder";
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Gives some later seeds users, or with `ESDB_ROLLOUT_RESTRICTED` all.
+/// Gives some seeds users, or with `ESDB_ROLLOUT_RESTRICTED` all.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "restriction");
-    let is_drawn = (r.percent(25) && s.is_a_later_seed()) || std::env::var_os("ESDB_ROLLOUT_RESTRICTED").is_some();
+    let is_drawn = r.percent(25) || std::env::var_os("ESDB_ROLLOUT_RESTRICTED").is_some();
     if !is_drawn {
         return;
     }
