@@ -423,7 +423,8 @@ pub fn judge_data(
         Some((sent, leader_writer)) => {
             let missed = (leader_writer - base.node_writer).max(0);
             let limit = 2 * missed + MAX_TRUNCATION.min(leader_writer / 2);
-            let bytes = i64::try_from(sent.bytes).unwrap_or(i64::MAX);
+            // An earlier process may have been refilled, before a rerun restarted the node again.
+            let bytes = i64::try_from(sent.bytes.max(first.bytes_sent)).unwrap_or(i64::MAX);
             if bytes > limit {
                 let how = format!("the leader sent {}, but at most {} was expected", size(bytes), size(limit));
                 return result(DataKept::No, how);
@@ -781,6 +782,7 @@ mod tests {
             // The index is rebuilt at startup, so this must be ignored.
             commit: writer / 3,
             epoch_missing_seen,
+            bytes_sent: 0,
         };
         let sent = |mib: u64, unbroken: bool| Sent {
             subscription: Uuid::nil(),

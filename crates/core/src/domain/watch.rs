@@ -74,6 +74,8 @@ pub struct FirstSeen {
     pub commit: i64,
     /// Whether any entry of this process had epoch −1.
     pub epoch_missing_seen: bool,
+    /// The leader's last count of the bytes that it sent to this process.
+    pub bytes_sent: u64,
 }
 
 /// How much the leader reports having sent to a node's current process.
@@ -320,6 +322,9 @@ impl NodeTrack {
         };
         let bytes = self.sent_before.saturating_add(current.total_bytes_sent);
         self.sent = Some(Sent { subscription: current.subscription, bytes, unbroken, at });
+        if let Some(first) = self.firsts.back_mut() {
+            first.bytes_sent = bytes;
+        }
     }
 }
 
@@ -330,6 +335,7 @@ impl FirstSeen {
             writer: self.writer.min(other.writer),
             commit: self.commit.min(other.commit),
             epoch_missing_seen: self.epoch_missing_seen || other.epoch_missing_seen,
+            bytes_sent: self.bytes_sent.max(other.bytes_sent),
             ..self
         }
     }
@@ -345,6 +351,7 @@ impl FirstSeen {
             writer: own.writer,
             commit: if initializing && own.last_commit < 0 { own.writer } else { own.last_commit },
             epoch_missing_seen: lacks_epoch(own),
+            bytes_sent: 0,
         }
     }
 }

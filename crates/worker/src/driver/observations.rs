@@ -346,7 +346,11 @@ impl Observations {
             Some(Step::LoweringPriority | Step::Resigning | Step::RestoringPriority) => Cadence::BUSY,
             None | Some(_) => Cadence::TAKING,
         };
-        observer.set_cadence(cadence);
+
+        // A rerun may restart a node that the first attempt has emptied, which resets the leader's count.
+        let may_rerun_a_restart = !update.spec().operation.leaves_the_node_serving()
+            && state.current.as_ref().is_some_and(|current| current.task_started_at().is_some());
+        observer.set_cadence(Cadence { replication: cadence.replication || may_rerun_a_restart, ..cadence });
     }
 
     /// Directs the polls of the workloads at the leader. Without one, they continue at the previous leader.

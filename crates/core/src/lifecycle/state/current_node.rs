@@ -83,14 +83,19 @@ pub struct NodeUpdate {
     pub resignations: u32,
     /// The leader's epoch at the latest resignation.
     pub led_in: Option<i32>,
+    /// The log positions before the stop, or before the task's first attempt.
     pub baseline: Option<Baseline>,
-    /// The process that was stopped.
+    /// The process that was stopped, or that ran before the task's latest attempt.
     pub process_before: Option<ProcessId>,
+    /// The process that ran before the task's first attempt. One that never started does not count.
+    pub process_before_task: Option<ProcessId>,
+    /// Whether an earlier attempt of the task may have started.
+    pub task_may_have_run: bool,
     /// The types with which the instance may be started again. The original type is last.
     pub return_types: Vec<InstanceType>,
     /// The revision of the latest stop intent, which authorizes a recovery start.
     pub recovery_start: Option<Revision>,
-    /// When this process first saw the first intent of the latest stop.
+    /// When this process first saw the first intent of the latest stop, or the task's first attempt.
     pub stop_seen: Option<Moment>,
     /// The type in the latest modification intent.
     pub intended_type: Option<InstanceType>,
@@ -123,6 +128,11 @@ impl NodeUpdate {
     /// Whether a stop of the instance has been requested since the node was selected.
     pub(crate) fn has_stop_intent(&self) -> bool {
         !self.return_types.is_empty()
+    }
+
+    /// The process that ran before the stop, or before any attempt of the task. Every later one may lack the data.
+    pub(crate) fn original_process(&self) -> Option<ProcessId> {
+        if self.has_stop_intent() { self.process_before } else { self.process_before_task }
     }
 
     /// Whether the node is a read-only replica that did not respond when its stop or task was requested.

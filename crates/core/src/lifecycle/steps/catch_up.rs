@@ -65,7 +65,7 @@ impl NodeContext<'_> {
     /// The node's first gossip entry after the stop: the worse of the observed entry and the recorded one.
     pub(super) fn first_seen(&self) -> Option<FirstSeen> {
         let stopped_at = self.current.stop_seen.unwrap_or_default();
-        let observed = self.track().and_then(|track| track.first_after(stopped_at, self.current.process_before));
+        let observed = self.track().and_then(|track| track.first_after(stopped_at, self.current.original_process()));
         match (observed, self.recorded_first_seen()) {
             (Some(observed), Some(recorded)) => Some(observed.or_worse(recorded)),
             (observed, recorded) => observed.or(recorded),
@@ -91,6 +91,7 @@ impl NodeContext<'_> {
             writer: rejoined.writer,
             commit: rejoined.commit,
             epoch_missing_seen: rejoined.epoch < 0 && rejoined.state != NodeState::Initializing,
+            bytes_sent: 0,
         })
     }
 
@@ -340,7 +341,7 @@ impl NodeContext<'_> {
     }
 
     fn judge_data(&self, track: &NodeTrack) -> DataJudgement {
-        if self.current.ran_on() && self.own_entry().map(|own| own.process) == self.current.process_before {
+        if self.current.ran_on() && self.own_entry().map(|own| own.process) == self.current.original_process() {
             return DataJudgement { kept: DataKept::Yes, how: "its process did not restart".into() };
         }
 

@@ -10,7 +10,7 @@ use crate::domain::data_loss::{DataDoubt, DataLoss, Unreviewed};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason;
 use crate::domain::reason::CATCH_UP_UNCONFIRMED;
-use crate::event::{Event, GateName, UpdatePlanned};
+use crate::event::{Event, GateName, TaskEnded, UpdatePlanned};
 use crate::lifecycle::state::State;
 use crate::update::Update;
 
@@ -24,9 +24,10 @@ pub(in crate::update) struct DataLosses {
     own: BTreeMap<NodeName, jiff::Timestamp>,
     /// The doubts of this update, until an operator approves at the gate `dataUnknown`.
     pub own_doubts: BTreeMap<NodeName, jiff::Timestamp>,
-    /// The nodes that lost their instance during this update's command. That command may have replaced it with one
-    /// that lacks the data volume, and would do the same to the other nodes. Only a later update reviews these doubts.
-    lost_instances: BTreeMap<NodeName, jiff::Timestamp>,
+    /// The nodes whose data was not judged after this update's command: their instance is gone, or the command was
+    /// interrupted and not run again. It may have cost them their data, and would do the same to the other nodes. Only a
+    /// later update reviews these doubts.
+    unjudged: BTreeMap<NodeName, jiff::Timestamp>,
     is_on_hold: bool,
 }
 
@@ -63,8 +64,12 @@ impl DataLosses {
     pub fn evolve_after_command(&mut self, folded: Folded<'_>, task: &TaskState) {
         match folded.event {
             Some(Event::NodeFailed(e)) if reason::is_instance_gone(&e.code) => {
-                self.lost_instances.insert(e.node.clone(), folded.recorded.at);
+                self.unjudged.insert(e.node.clone(), folded.recorded.at);
             }
+            Some(Event::TaskEnded(e)) if is_interrupted_restart(e) => {
+                self.unjudged.insert(e.node.clone(), folded.recorded.at);
+            }
+            Some(Event::CaughtUp(e)) if task.interruptions > 0 => _ = self.unjudged.remove(&e.node),
             Some(Event::RestartNotSeen(e)) if task.may_reboot_late() => {
                 self.unseen_reboots.insert(e.node.clone(), folded.recorded.at);
             }
@@ -83,16 +88,22 @@ impl DataLosses {
     }
 }
 
+/// Whether a run is to be repeated, and has restarted its node or may still do so.
+fn is_interrupted_restart(ended: &TaskEnded) -> bool {
+    let is_restart_pending = ended.result.as_ref().is_some_and(|result| result.restart_pending.is_some());
+    ended.code.as_deref() == Some(reason::INTERRUPTED) && (ended.restarted || is_restart_pending)
+}
+
 impl Update {
     /// The findings that bind the next update, with each node's latest loss and doubt. `id` is this update's id.
     pub fn unreviewed_data_losses(&self, id: UpdateId) -> Unreviewed {
-        let DataLosses { own, own_doubts, lost_instances, .. } = &self.data_losses;
+        let DataLosses { own, own_doubts, unjudged, .. } = &self.data_losses;
         let Unreviewed { mut losses, mut doubts } = self.data_losses.at_the_gate(id);
 
         losses.retain(|loss| !own.contains_key(&loss.node));
         losses.extend(own.iter().map(|(node, at)| DataLoss { node: node.clone(), update: id, at: *at }));
 
-        let own_doubts: BTreeMap<_, _> = own_doubts.iter().chain(lost_instances).collect();
+        let own_doubts: BTreeMap<_, _> = own_doubts.iter().chain(unjudged).collect();
         doubts.retain(|doubt| !own_doubts.contains_key(&doubt.node));
         doubts.extend(own_doubts.into_iter().map(|(node, at)| DataDoubt { node: node.clone(), update: id, at: *at }));
 

@@ -113,15 +113,22 @@ impl NodeUpdate {
     /// Applies the start of a task that replaces the stop.
     pub(super) fn begin_task(&mut self, e: &TaskStarted, recorded: &Recorded) -> Result<(), String> {
         self.check_instance("TaskStarted", &e.instance)?;
-        self.baseline = e.baseline.or(self.baseline);
         self.process_before = e.process.or(self.process_before);
-        // An earlier attempt may have restarted the node, so only later observations show whether it kept its data.
-        self.stop_seen = Some(recorded.seen);
+        // Older workers recorded no end for an interrupted attempt.
+        self.task_may_have_run |= self.step == Step::Rebooting;
+
+        // A rerun may start on a node that has lost its data and been refilled, so it is no reference for that data.
+        if !self.task_may_have_run {
+            self.baseline = e.baseline.or(self.baseline);
+            self.process_before_task = self.process_before;
+            self.stop_seen = Some(recorded.seen);
+        }
         self.intend(Step::Rebooting, e.attempt, recorded);
         Ok(())
     }
 
     pub(super) fn end_task(&mut self, e: &TaskEnded, recorded: &Recorded) {
+        self.task_may_have_run |= e.code.as_deref() != Some(reason::NOT_BEGUN);
         if e.code.as_deref() == Some(reason::PUT_OFF) {
             // A suspended task may have run all night. That time does not count towards the node timeout.
             self.selected_seen = self.selected_seen.after(recorded.seen.since(self.step_seen));

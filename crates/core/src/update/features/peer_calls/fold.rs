@@ -76,7 +76,7 @@ impl PeerCallsState {
 /// Whether `process` has replaced that of the current node. A single node has no peers, so its restart does not count.
 fn is_restart(state: &State, process: ProcessId) -> bool {
     let has_peers = state.plan.as_ref().is_some_and(|plan| plan.voters.0 > 1);
-    has_peers && state.current.as_ref().is_some_and(|current| current.process_before != Some(process))
+    has_peers && state.current.as_ref().is_some_and(|current| current.original_process() != Some(process))
 }
 
 impl Update {
