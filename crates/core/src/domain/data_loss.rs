@@ -6,6 +6,10 @@ use std::fmt;
 use super::ids::{NodeName, UpdateId};
 use super::stored::stored;
 
+/// How to rule out a formatted volume, which is mounted, and soon refilled to its former size.
+pub(crate) const CHECK_THE_AGE: &str =
+    "check that its database directory is older than the update (sudo stat -c %w DIRECTORY)";
+
 stored! {
     /// A node that lost its data during an update, and that no operator has reviewed yet.
     #[derive(Eq)]
@@ -30,6 +34,15 @@ stored! {
         #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
         at: jiff::Timestamp,
     }
+
+    /// The findings that no operator has reviewed.
+    #[derive(Default, Eq)]
+    struct Unreviewed {
+        /// The nodes that lost their data.
+        losses: Vec<DataLoss>,
+        /// The nodes that may have lost their data.
+        doubts: Vec<DataDoubt>,
+    }
 }
 
 impl fmt::Display for DataLoss {
@@ -42,13 +55,6 @@ impl fmt::Display for DataDoubt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} may have lost its data in update {}", self.node, self.update)
     }
-}
-
-/// The findings that no operator has reviewed.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unreviewed {
-    pub losses: Vec<DataLoss>,
-    pub doubts: Vec<DataDoubt>,
 }
 
 impl Unreviewed {

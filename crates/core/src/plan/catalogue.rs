@@ -80,8 +80,6 @@ const fn check(
 
 const MAP_EXPLICITLY: &str = "map the node explicitly: set instance_id and address under [clusters.<name>.nodes.<node>] in the worker's \
      configuration";
-const REVIEW_DATA: &str = "check that every node has its volume mounted (findmnt, /etc/fstab), then waive this check; \
-     otherwise the update parks before it stops another voter or elects a canary, until you retry it";
 const REPLACE: &str = "replace the instance instead";
 const ANOTHER_TYPE: &str = "choose another instance type";
 const RESERVATION_POLICY: &str =
@@ -220,11 +218,14 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Cluster, Code::EARLIER_DATA_LOSS, Warn, W, Several(data_loss::losses), [
         "no unreviewed data loss",
         "an operator's decision before another voter is stopped",
-        REVIEW_DATA]).only(Restarts),
+        "check that every node has its volume mounted (findmnt, /etc/fstab), then waive this check; otherwise the \
+         update parks before it stops another voter or elects a canary, until you retry it"]).only(Restarts),
     check(Theme::Cluster, Code::EARLIER_DATA_UNKNOWN, Warn, W, Several(data_loss::doubts), [
         "no unverified data",
         "an operator's review of unverified data",
-        REVIEW_DATA]).only(Restarts),
+        "check that this node's database directory is older than that update (sudo stat -c %w DIRECTORY), and that \
+         every node has its volume mounted (findmnt, /etc/fstab), then waive this check; otherwise the update parks \
+         before it stops another voter or elects a canary, until you retry it"]).only(Restarts),
     check(Theme::Cluster, Code::LEADER_NOT_AGREED, Refuse(MayClear), 0, Cluster(cluster::leader_not_agreed), [
         "single leader",
         "one leader that all members agree on",

@@ -1,6 +1,7 @@
 //! The warnings about what an update leaves unresolved at its end.
 
 use super::{Update, Warning};
+use crate::domain::data_loss::CHECK_THE_AGE;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 
@@ -25,8 +26,8 @@ impl Update {
     pub(super) fn note_end_warnings(&mut self, changed_priority: Option<(NodeName, i32)>) {
         for node in self.data_losses.own_doubts.keys() {
             let message = format!(
-                "cannot confirm that {node} kept its data; check that its volume is mounted (findmnt), and compare its \
-                 database size with the other nodes'"
+                "cannot confirm that {node} kept its data; check that its volume is mounted (findmnt), and \
+                 {CHECK_THE_AGE}"
             );
             self.warnings.push(Warning::new(Code::DATA_UNKNOWN, node.clone(), message));
         }

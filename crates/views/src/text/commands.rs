@@ -5,8 +5,8 @@ use crate::domain::ids::{InstanceType, UpdateId};
 use crate::foreground::is_paused_by_an_operator;
 use crate::lifecycle::state::{AwaitedApproval, State};
 
-pub(crate) const CHECK_THE_DATA: &str =
-    "first check that the node's volume is mounted, and compare its database size with the others'; to approve";
+pub(crate) const CHECK_THE_DATA: &str = "first check that the node's volume is mounted, and that its database directory is older than the update \
+     (sudo stat -c %w DIRECTORY); to approve";
 
 pub fn apply_command(update: impl std::fmt::Display) -> String {
     format!("esdb-rollout apply --update {update}")

@@ -14,6 +14,7 @@ use super::pre_stop_checks::Obstacle;
 use super::{Proposal, UpdateContext, record};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
+use crate::domain::data_loss::CHECK_THE_AGE;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
@@ -216,8 +217,7 @@ impl UpdateContext<'_> {
         let node = &next.member.node;
         let detail = match gate {
             Gate::DataUnknown => format!(
-                "cannot confirm that {} kept its data; compare its database size with the other nodes' before the next \
-                 voter is stopped",
+                "cannot confirm that {} kept its data; before the next voter is stopped, {CHECK_THE_AGE}",
                 self.state.data_unknown.iter().map(|(_, node)| node.as_str()).collect::<Vec<_>>().join(", ")
             ),
             Gate::BeforeLeader | Gate::AfterFirst | Gate::EachNode => format!("{node} is next"),

@@ -4,7 +4,7 @@
 //! A reboot that this update no longer waits for counts as well, because a retry would find the command's work done.
 
 use super::DecisionContext;
-use crate::domain::data_loss::Unreviewed;
+use crate::domain::data_loss::{CHECK_THE_AGE, Unreviewed};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, Code};
 use crate::event::{Event, GateName, Role};
@@ -76,9 +76,11 @@ impl DecisionContext<'_> {
 
         let code = if earlier.losses.is_empty() { Code::EARLIER_DATA_UNKNOWN } else { Code::EARLIER_DATA_LOSS };
         let found = format!("{earlier}; {next}");
+        let age =
+            if earlier.doubts.is_empty() { String::new() } else { format!("on a node in doubt, {CHECK_THE_AGE}; ") };
         let remedy = format!(
-            "check that every node has its volume mounted, also after a start (findmnt, /etc/fstab), then continue: \
-             `esdb-rollout retry {id}`; or end the update: `esdb-rollout cancel {id}`"
+            "{age}check that every node has its volume mounted, also after a start (findmnt, /etc/fstab), then \
+             continue: `esdb-rollout retry {id}`; or end the update: `esdb-rollout cancel {id}`"
         );
         Some(self.park(Some(GateName::DataLoss), code, found, remedy))
     }

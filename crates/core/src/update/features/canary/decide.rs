@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use crate::domain::data_loss::CHECK_THE_AGE;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::event::{ApprovalAwaited, CanaryReplaced, CanarySelected, ElectionPurpose, Event, Gate};
@@ -167,8 +168,7 @@ impl DecisionContext<'_> {
     fn approval(&self, canary: &NodeName) -> Option<Decision> {
         let node = Some(canary.clone());
         if let Some((_, unknown)) = self.state.data_unknown.first() {
-            let detail =
-                format!("cannot confirm that {unknown} kept its data; compare its database size with the other nodes'");
+            let detail = format!("cannot confirm that {unknown} kept its data; {CHECK_THE_AGE}");
             return Some(Decision::record_event(ApprovalAwaited { gate: Gate::DataUnknown, node, detail }));
         }
 
