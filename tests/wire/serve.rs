@@ -21,7 +21,8 @@ use esdb_rollout::codec::{Writer, encode_admission, encode_command, encode_facts
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, Incarnation, Revision, UpdateId, WorkerName};
 use esdb_rollout::event::{
-    Admission, AdmissionEvent, Event, Gate, PauseRequested, RollbackRequested, UpdateCompleted, UpdateRequested,
+    Admission, AdmissionEvent, Event, Gate, PauseRequested, Release, RollbackRequested, UpdateCompleted,
+    UpdateRequested,
 };
 use esdb_rollout::ports::Expected;
 use esdb_rollout::serve::{Access, beside};
@@ -883,8 +884,9 @@ async fn write_completed_updates(rig: &Rig, count: u128) {
         events.extend(encode_facts(update, std::slice::from_ref(&completed), Some(first), &writer, at).unwrap());
         while rig.log.append(&update.stream(), Expected::NoStream, events.clone()).await.is_err() {}
 
-        for event in [AdmissionEvent::UpdateAdmitted, AdmissionEvent::UpdateReleased] {
-            let event = encode_admission(&cluster, &event(Admission { update }), last_admission, &writer, at).unwrap();
+        let release = Release { update, unreviewed: None };
+        for event in [AdmissionEvent::UpdateAdmitted(Admission { update }), AdmissionEvent::UpdateReleased(release)] {
+            let event = encode_admission(&cluster, &event, last_admission, &writer, at).unwrap();
             let stream = cluster.admission_stream();
             last_admission = loop {
                 if let Ok(appended) =

@@ -1,11 +1,12 @@
 //! Reads what binds a cluster's next update: the data losses and doubts of its earlier ones or, before its first plan,
 //! the other names in the event store.
 
-use crate::codec::Admissions;
+use crate::codec::{Admissions, decode_admission};
 use crate::domain::data_loss::Unreviewed;
-use crate::domain::ids::ClusterName;
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::AdmissionEvent;
 use crate::plan::ResolvedSpec;
-use crate::ports::{Clock, EventLog, ReadError};
+use crate::ports::{Clock, EventLog, ReadError, StoredEvent};
 use crate::store::names::planned_names;
 use crate::store::reads::{RECENT_UPDATES, UNTIMED, fold_aggregate, read_recent_admissions};
 
@@ -43,6 +44,9 @@ async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Option<
                 Ok(_) | Err(ReadError::Refused { .. }) => {}
                 Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => return Err(error),
             }
+            if let Some(unreviewed) = released_with(*id, &admissions) {
+                return Ok(Some(unreviewed));
+            }
         }
 
         let has_seen_every_update = admitted.len() < updates;
@@ -51,4 +55,12 @@ async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Option<
         }
     }
     Ok(None)
+}
+
+/// The findings in an update's release. One that an operator or an older worker appended has none.
+fn released_with(update: UpdateId, admissions: &[StoredEvent]) -> Option<Unreviewed> {
+    admissions.iter().rev().find_map(|stored| match decode_admission(stored)? {
+        AdmissionEvent::UpdateReleased(release) if release.update == update => release.unreviewed,
+        AdmissionEvent::UpdateReleased(_) | AdmissionEvent::UpdateAdmitted(_) => None,
+    })
 }

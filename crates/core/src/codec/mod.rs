@@ -395,19 +395,14 @@ pub fn encode_admission(
     writer: &Writer,
     at: jiff::Timestamp,
 ) -> Result<NewEvent, EncodeError> {
-    let (type_name, admission) = match event {
-        AdmissionEvent::UpdateAdmitted(a) => ("UpdateAdmitted", a),
-        AdmissionEvent::UpdateReleased(a) => ("UpdateReleased", a),
+    let (type_name, data) = match event {
+        AdmissionEvent::UpdateAdmitted(admission) => ("UpdateAdmitted", serde_json::to_value(admission)),
+        AdmissionEvent::UpdateReleased(release) => ("UpdateReleased", serde_json::to_value(release)),
     };
-    let data = serde_json::to_value(admission).map_err(|source| EncodeError { what: type_name.into(), source })?;
+    let data = data.map_err(|source| EncodeError { what: type_name.into(), source })?;
     let revision = revision_after(last);
     let id = fact_id(&cluster.admission_stream(), revision, type_name, writer.incarnation, &data);
-    Ok(NewEvent {
-        id,
-        event_type: type_name.into(),
-        data,
-        metadata: metadata(Some(admission.update), None, writer, at),
-    })
+    Ok(NewEvent { id, event_type: type_name.into(), data, metadata: metadata(Some(event.update()), None, writer, at) })
 }
 
 /// Decodes an admission event. Returns `None` for any other event.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::UpdateId;
 use crate::domain::stored::stored;
 
@@ -13,7 +14,17 @@ pub enum AdmissionEvent {
     /// The update became the cluster's active update.
     UpdateAdmitted(Admission),
     /// The cluster no longer has an active update.
-    UpdateReleased(Admission),
+    UpdateReleased(Release),
+}
+
+impl AdmissionEvent {
+    /// The update that is admitted or released.
+    pub fn update(&self) -> UpdateId {
+        match self {
+            Self::UpdateAdmitted(admission) => admission.update,
+            Self::UpdateReleased(release) => release.update,
+        }
+    }
 }
 
 stored! {
@@ -22,5 +33,14 @@ stored! {
     struct Admission {
         /// The update's id.
         update: UpdateId,
+    }
+
+    /// An update that has ended, and what must outlast its history.
+    #[derive(Eq)]
+    struct Release {
+        /// The update's id.
+        update: UpdateId,
+        /// The findings that bind the next update, including those of earlier ones. Absent if the update had no plan.
+        unreviewed?: Unreviewed,
     }
 }

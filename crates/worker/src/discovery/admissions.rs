@@ -9,7 +9,7 @@ use super::ADMISSION_POLL_INTERVAL;
 use super::store_failure::StoreFailure;
 use crate::codec::encode_admission;
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::event::{self, AdmissionEvent};
+use crate::event::{AdmissionEvent, Release};
 use crate::ports::{Expected, ReadError};
 use crate::store::reads::{fold_aggregate, recent_admissions};
 use crate::{Shared, WakeUp, Worker, WorkerError};
@@ -103,7 +103,14 @@ pub(crate) async fn release(worker: &Worker, update: UpdateId, cluster: &Cluster
         return Ok(false);
     }
 
-    let event = AdmissionEvent::UpdateReleased(event::Admission { update });
+    // Only a plan lists the findings of earlier updates.
+    let unreviewed = match fold_aggregate(&*worker.log, update, worker.clock.now()).await {
+        Ok(ended) if ended.state().plan.is_some() => Some(ended.unreviewed_data_losses(update)),
+        Ok(_) | Err(ReadError::Refused { .. }) => None,
+        Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => return Err(error.into()),
+    };
+
+    let event = AdmissionEvent::UpdateReleased(Release { update, unreviewed });
     let event = encode_admission(cluster, &event, admissions.last, &worker.writer, worker.clock.wall())?;
     worker.log.append(&stream, Expected::after(admissions.last), vec![event]).await?;
     Ok(true)

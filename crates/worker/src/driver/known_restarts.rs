@@ -8,7 +8,6 @@ use super::{Driver, Observations};
 use crate::codec::decode_admission;
 use crate::concurrent::read_each;
 use crate::domain::ids::{ClusterName, ProcessId, UpdateId};
-use crate::event::AdmissionEvent;
 use crate::lifecycle::limits::RESTART_REST;
 use crate::ports::{EventLog, ReadError, StoredEvent};
 use crate::store::reads::{UNTIMED, read_history, read_recent_admissions};
@@ -26,19 +25,15 @@ fn recent_updates(admissions: &[StoredEvent]) -> Vec<UpdateId> {
 
     let mut updates = Vec::new();
     for stored in admissions.iter().rev() {
-        let Some(AdmissionEvent::UpdateAdmitted(event) | AdmissionEvent::UpdateReleased(event)) =
-            decode_admission(stored)
-        else {
-            continue;
-        };
+        let Some(event) = decode_admission(stored) else { continue };
 
         let is_old =
             Duration::try_from(last.created.duration_since(stored.created)).is_ok_and(|age| age > RESTART_REST);
         if updates.len() >= MAX_READ || (is_old && updates.len() >= ALWAYS_READ) {
             break;
         }
-        if !updates.contains(&event.update) {
-            updates.push(event.update);
+        if !updates.contains(&event.update()) {
+            updates.push(event.update());
         }
     }
     updates

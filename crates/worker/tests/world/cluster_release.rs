@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::codec::{CHECKPOINT, CheckpointMoved, encode_admission, encode_record};
 use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName};
-use esdb_rollout_core::event::{Admission, AdmissionEvent, CancelRequested, UpdateRequested};
+use esdb_rollout_core::event::{AdmissionEvent, CancelRequested, Release, UpdateRequested};
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::{AppendError, Appended, EventLog, Expected, NewEvent};
 use esdb_rollout_rig::logs::LoggedErrors;
@@ -144,7 +144,7 @@ async fn an_update_stops_no_further_node_once_an_operator_has_released_its_clust
     // An operator appends the release after the admission, which is the stream's only event.
     let cluster = ClusterName::from("prod");
     let admitted = Some(Revision(0));
-    let release = AdmissionEvent::UpdateReleased(Admission { update: rig.update });
+    let release = AdmissionEvent::UpdateReleased(Release { update: rig.update, unreviewed: None });
     let release = encode_admission(&cluster, &release, admitted, &rig.worker(9).writer, rig.clock.wall()).unwrap();
     rig.log.append(&cluster.admission_stream(), Expected::after(admitted), vec![release]).await.unwrap();
     sleep(Duration::from_secs(60)).await;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use esdb_rollout_core::codec::{Writer, encode_admission, encode_facts, fact_id};
 use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
-use esdb_rollout_core::event::{Admission, AdmissionEvent, Event, Kind};
+use esdb_rollout_core::event::{Admission, AdmissionEvent, Event, Kind, Release};
 use esdb_rollout_core::ports::{AppendError, Appended, EventLog, Expected, NewEvent, StoredEvent};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{SimWorld, World};
@@ -216,8 +216,12 @@ async fn exactly_one_of_two_workers_admits_and_releases_an_update() {
 
     // The event, the stream's last revision before it, and its own revision.
     let steps = [
-        (AdmissionEvent::UpdateAdmitted(admission.clone()), None, Revision(0)),
-        (AdmissionEvent::UpdateReleased(admission), Some(Revision(0)), Revision(1)),
+        (AdmissionEvent::UpdateAdmitted(admission), None, Revision(0)),
+        (
+            AdmissionEvent::UpdateReleased(Release { update: update(0), unreviewed: None }),
+            Some(Revision(0)),
+            Revision(1),
+        ),
     ];
 
     for (event, last, revision) in steps {

@@ -171,7 +171,7 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
     let files = files_in(&folder().join("added"));
     assert!(feature_types().all(|type_name| files.contains_key(type_name)), "{:?}", files.keys());
 
-    for (file, text) in files {
+    for (file, text) in files.into_iter().filter(|(file, _)| is_of_an_update(file)) {
         let event = event(type_of(&file), serde_json::from_str(&text).unwrap(), worker_metadata());
         assert_eq!(event.type_name(), type_of(&file));
         assert_eq!(canonical(&encoded(&event).data), text);
@@ -351,8 +351,9 @@ fn the_timestamp_comes_from_worker_metadata_or_else_from_the_event_store() {
 
 #[test]
 fn admission_events_decode_and_encode_back_to_the_byte() {
-    for type_name in ["UpdateAdmitted", "UpdateReleased"] {
-        let text = &files()[type_name];
+    let added = files_in(&folder().join("added"));
+    for (type_name, files) in [("UpdateAdmitted", files()), ("UpdateReleased", files()), ("UpdateReleased", added)] {
+        let text = &files[type_name];
         let data: Value = serde_json::from_str(text).unwrap();
         let event = decode_admission(&stored(type_name, data.clone(), worker_metadata())).expect("an admission event");
 

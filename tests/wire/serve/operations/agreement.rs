@@ -88,9 +88,9 @@ async fn store(rig: &Rig, events: &[Value]) {
     let stored = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
     let history: History = stored.iter().map(|event| decode(event, rig.clock.now())).collect();
     let admission = Admission { update: rig.update };
-    let mut admissions = vec![AdmissionEvent::UpdateAdmitted(admission.clone())];
+    let mut admissions = vec![AdmissionEvent::UpdateAdmitted(admission)];
     if history.state().end.is_some() {
-        admissions.push(AdmissionEvent::UpdateReleased(admission));
+        admissions.push(AdmissionEvent::UpdateReleased(Release { update: rig.update, unreviewed: None }));
     }
 
     let cluster = ClusterName::from("prod");

@@ -1,18 +1,22 @@
-//! The updates that follow one in which a node lost its data, or may have.
+//! The reruns and updates that follow after a node has lost its data, or may have.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_core::event::{ApprovalGranted, CancelRequested, CheckOutcome, Operation, Spec};
+use esdb_rollout_core::event::{ApprovalGranted, CancelRequested, CheckOutcome, Operation, PauseRequested, Spec};
 use esdb_rollout_core::lifecycle::state::{End, State};
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_rig::{Rig, put_spec, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
+use esdb_rollout_worker::RunResult;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::canary::notice;
-use super::{LIMIT, Process, Shell, append, assert_contains, park_code, seconds};
+use super::{LIMIT, Process, Shell, TIMEOUT, append, assert_contains, park_code, patch, seconds, with_restart};
 
 /// The voter that loses its data. It is the first to be updated after the read-only replica.
 const LOST: usize = 0;
@@ -139,12 +143,94 @@ async fn the_loss_outlasts_updates_that_no_operator_has_retried() {
     assert_eq!(result(&cancelled).await, "cancelled");
     assert_eq!(result_of_restart(&rig, 5, &["esdb-9"]).await, "rejected");
 
-    // The loss is still known after these updates' streams are deleted.
-    for deleted in [&rig, &cancelled] {
-        rig.delete(deleted.update.stream().as_str(), Write::Tombstone).await;
-    }
     let reboot = request(&rig, 6, &Spec::new(Operation::Reboot), json!({})).await;
     expect_park(&reboot, LOSS).await;
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+async fn a_finding_and_its_review_outlast_their_histories() {
+    for (code, how) in [(LOSS, Write::Tombstone), (DOUBT, Write::Delete)] {
+        let (first, _worker) = after_finding(code).await;
+
+        // An update without a plan knows no finding.
+        assert_eq!(result_of_restart(&first, 2, &["esdb-9"]).await, "rejected");
+        for number in [1, 2] {
+            first.delete(UpdateId(Uuid::from_u128(number)).stream().as_str(), how.clone()).await;
+        }
+
+        let next = restart(&first, 3, json!({ "nodes": ["esdb-3"] })).await;
+        let state = expect_park(&next, code).await;
+        retry(&next, &state).await;
+        assert_eq!(result(&next).await, "completed");
+
+        first.delete(next.update.stream().as_str(), how).await;
+        assert_eq!(result_of_restart(&first, 4, &["esdb-3"]).await, "completed");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_remedies_of_a_doubt_check_the_age_of_the_database() {
+    // A volume that was formatted is mounted too, and has been refilled to the same size.
+    let (first, _worker) = after_finding(DOUBT).await;
+    let state = expect_park(&restart(&first, 2, json!({ "nodes": ["esdb-3"] })).await, DOUBT).await;
+
+    let check = state.plan.iter().flat_map(|plan| &plan.checks).find(|check| check.code == DOUBT).unwrap();
+    assert_contains(json!(check), &["findmnt", "stat -c %w"]);
+    assert_contains(&state.parked.as_ref().unwrap().remedy, &["findmnt", "stat -c %w"]);
+    assert_contains(notice(&first.read().await.status(), "dataUnknown"), &["findmnt", "stat -c %w"]);
+}
+
+/// Starts a command whose worker dies. [`LOST`] then restarts, and catches up before another worker starts.
+async fn interrupted_command(loses_data: bool, rerun_restarts: bool) -> (Rig, Arc<Shell>) {
+    let rig = Rig::new(WorldConfig { initial_log_bytes: 400_000_000, ..quick_world(600) });
+    let restarts = Arc::new(AtomicBool::new(false));
+    let script_restarts = restarts.clone();
+    let shell = Shell::with(&rig, with_restart(TIMEOUT), move |world, n| {
+        if !script_restarts.load(Ordering::SeqCst) {
+            return RunResult::default().without_pending_restart();
+        }
+        world.with(|w| w.kill(n));
+        RunResult::default()
+    });
+
+    let worker = shell.worker(&rig, 0, &[]);
+    let rig = request(&rig, 1, &patch(), json!({ "nodes": ["esdb-1", "esdb-3"] })).await;
+    shell.until("patch", 1).await;
+    drop(worker);
+
+    rig.world.with(|w| {
+        w.kill(LOST);
+        w.lose_data(LOST, if loses_data { 0 } else { 100 });
+    });
+    sleep(seconds(60)).await;
+    restarts.store(rerun_restarts, Ordering::SeqCst);
+    (rig, shell)
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+async fn a_rerun_is_judged_against_the_first_attempt() {
+    for rerun_restarts in [false, true] {
+        for (loses_data, expected, runs) in [(false, "completed", 3), (true, "dataLost", 2)] {
+            let (rig, shell) = interrupted_command(loses_data, rerun_restarts).await;
+            let _worker = shell.worker(&rig, 1, &[]);
+
+            assert_eq!(result(&rig).await, expected, "the rerun restarts: {rerun_restarts}");
+            assert_eq!(shell.runs("patch").len(), runs);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_update_that_ends_before_its_rerun_leaves_a_doubt() {
+    let (rig, shell) = interrupted_command(true, false).await;
+    rig.append(PauseRequested::default().into(), 2).await;
+    let _worker = shell.worker(&rig, 1, &[]);
+    rig.until("TaskEnded", 1).await;
+    cancel(&rig).await;
+
+    expect_park(&restart(&rig, 2, json!({ "nodes": ["esdb-3"] })).await, DOUBT).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
