@@ -163,6 +163,13 @@ impl FaultyPorts {
             return exits(false).without_effect();
         }
 
+        if script.skips_reruns && self.shared.checker(|checker| checker.has_restarted_since_selection(n)) {
+            self.shared.observe(|checker, world| checker.run_ends(world.now(), run, true));
+            self.crash_point(FaultKind::CrashDuring, planned).await;
+            self.crash_point(FaultKind::CrashAfter, planned).await;
+            return exits(true).without_pending_restart();
+        }
+
         let times_out = script.times_out && is_faulty && !self.shared.checker(|c| c.has_given_up_a_restart());
         let (takes, succeeds) = self.draw_run(script.takes, script.fails);
         let succeeds = succeeds && !times_out;
@@ -179,6 +186,9 @@ impl FaultyPorts {
             if script.restarts_service {
                 shared.observe(|checker, world| {
                     world.kill(n);
+                    if script.formats == Some(n) && is_faulty {
+                        checker.format_volume(world, n);
+                    }
                     checker.restarted_by_us(world, n);
                 });
             }

@@ -16,6 +16,7 @@ mod groups;
 mod incidents;
 mod invariants;
 mod lasting;
+mod losses;
 mod maintenance;
 mod misleading;
 mod on_call;

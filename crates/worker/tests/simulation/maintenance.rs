@@ -54,6 +54,10 @@ pub struct Script {
     pub times_out: bool,
     /// The node whose instance it replaces.
     pub replaces: Option<usize>,
+    /// The node that returns from its first restart of the service with an empty volume.
+    pub formats: Option<usize>,
+    /// A rerun finds its work done, restarts nothing, and signals that.
+    pub skips_reruns: bool,
 }
 
 impl Script {
@@ -70,6 +74,8 @@ impl Script {
         refused: Refused::Never,
         times_out: false,
         replaces: None,
+        formats: None,
+        skips_reruns: false,
     };
 
     /// Restarts the service, schedules a reboot, and returns.
@@ -94,6 +100,9 @@ impl Script {
     /// Times out while EC2 replaces the root volume. A later run finds nothing left to do.
     pub const IMAGE: Script =
         Script { declared: Declared::Machine, signals: true, parks: true, times_out: true, ..Script::NO_RESTART };
+
+    /// Restarts the service, unless an earlier attempt has.
+    pub const UPGRADE_ONCE: Script = Script { skips_reruns: true, ..Script::UPGRADE };
 
     /// Leaves the node serving.
     pub const INSPECT: Script = Script { declared: Declared::Nothing, restarts_service: false, ..Script::UPGRADE };
@@ -197,6 +206,8 @@ fn script(r: &mut Random) -> Script {
         fails: if r.percent(20) { 30 } else { 0 },
         times_out: false,
         replaces: None,
+        formats: None,
+        skips_reruns: false,
         refused: match r.below(10) {
             0 | 1 => Refused::Reruns,
             2 => Refused::Percent(30),

@@ -539,6 +539,11 @@ impl Play {
                 self.shared.checker(|c| !c.unreviewed_doubts.is_empty() || !c.unreviewed_reboots.is_empty())
             }
             Cue::DataLoss => self.shared.checker(|c| !c.unreviewed_losses.is_empty()),
+            Cue::Formatting => self.shared.checker(|c| c.has_formatted_a_volume()),
+            Cue::ReleaseWithFinding => self.shared.checker(|c| {
+                let mut findings = c.unreviewed_losses.iter().chain(&c.unreviewed_doubts);
+                c.active != Some(self.update) && findings.any(|(update, _)| *update == self.update)
+            }),
             Cue::SecondNode => self.shared.checker(|c| {
                 let history = c.histories.get(&self.update).into_iter().flatten();
                 let intents = history.filter(|e| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted"));
@@ -954,6 +959,9 @@ impl Play {
                 if is_lost {
                     self.shared.note(format_args!("act {act:?}"));
                 }
+            }
+            Act::DeleteHistory => {
+                tokio::spawn(crate::losses::delete_history(self.shared.store.clone(), UpdateId(self.update)));
             }
             Act::StoreLeaderDies => self.shared.store.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             // Two of its three voters are a majority.

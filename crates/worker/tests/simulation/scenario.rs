@@ -91,6 +91,8 @@ pub enum Act {
     StoreIsQuick,
     /// If the instance is stopped, its volume loses all but this percentage of its data.
     LoseData(usize, u32),
+    /// An admin deletes the stream of the first update.
+    DeleteHistory,
     /// The three `Store` acts apply only if the event store is a separate cluster.
     StoreLeaderDies,
     StoreFreezes,
@@ -138,6 +140,10 @@ pub enum Cue {
     DataLoss,
     /// A node has caught up, and its data could not be verified.
     DataDoubt,
+    /// A command has formatted a volume.
+    Formatting,
+    /// The first update has released its cluster, with a loss or doubt that nobody has reviewed.
+    ReleaseWithFinding,
     /// A canary's first election is announced.
     Election,
     /// A canary has started to lead.
@@ -542,6 +548,8 @@ impl Scenario {
         draw_license_server(&mut s);
         crate::bookings::draw(&mut s);
         crate::maintenance::draw_timeout(&mut s);
+        crate::losses::draw_formatting(&mut s);
+        crate::losses::draw_deletion(&mut s);
         s
     }
 

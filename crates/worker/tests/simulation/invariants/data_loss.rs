@@ -1,7 +1,9 @@
-//! The part of the `data` rule that spans updates: after a node has lost its data, or may have, no later update
-//! selects another voter, and no canary is elected, until an operator has reviewed that. A node may have lost its data
-//! if its instance was terminated during a command, or if a failed command may reboot it while no update waits for that.
+//! The parts of the `data` rule that span attempts and updates. A volume that a command has formatted is not reported as
+//! kept after a rerun. After a node has lost its data, or may have, no later update selects another voter, and no canary
+//! is elected, until an operator has reviewed that. A node may have lost its data if its instance was terminated during
+//! a command, or if a failed command may reboot it while no update waits for that.
 
+use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
 use super::canary::is_recovery;
@@ -32,12 +34,64 @@ fn has_cause_for_doubt(history: &[Entry]) -> bool {
         .any(|e| data_kept(e) == Some("unknown") || is_unconfirmed(e) || (is_command && reports_lost_instance(e)))
 }
 
+/// The most that a node with its data is taken to receive. Up to half of a small log may be resent without suspicion.
+/// The extra 10% covers writes since the event was sent.
+pub(super) fn plausibly_received(log_size: i64, size_before: i64) -> i64 {
+    let missed = log_size - size_before;
+    (2 * missed + log_size / 2) * 11 / 10
+}
+
 impl Checker {
     pub(super) fn check_earlier_losses(&mut self, update: Uuid, entry: &Entry) {
         self.track_unreviewed(update, entry);
         if let Some(what) = self.ignored_loss(update, entry) {
             self.violation("data", entry.at, what);
         }
+    }
+
+    /// Empties the volume of a node whose process has just exited, unless that has happened before.
+    pub fn format_volume(&mut self, w: &mut World, n: usize) {
+        if self.has_formatted_a_volume() {
+            return;
+        }
+
+        w.lose_data(n, 0);
+        if w.held(n) == 0 {
+            self.restarts[n].formatted_at = Some(w.now());
+            self.note(w.now(), format!("the volume of {} is formatted", self.names[n]));
+        }
+    }
+
+    pub fn has_formatted_a_volume(&self) -> bool {
+        self.restarts.iter().any(|restarts| restarts.formatted_at.is_some())
+    }
+
+    /// The intent of the first task that has really begun on node `n` since its selection.
+    pub(super) fn first_attempt(&self, n: usize) -> Option<&Entry> {
+        let has_begun = |intent: &&Entry| self.runs.iter().any(|run| run.node == n && run.intent == Some(intent.id));
+        let selected = self.last_of(n, &["NodeSelected"])?;
+        let intents = self.history().iter().filter(|e| e.revision > selected.revision && e.kind == "TaskStarted");
+        intents.filter(has_begun).min_by_key(|intent| intent.revision)
+    }
+
+    /// Whether the current update of node `n` has formatted its volume, and a worker can still see that.
+    pub(super) fn is_formatting_evident(&self, w: &World, n: usize, caught_up: &Entry) -> bool {
+        let Some(first) = self.first_attempt(n) else { return false };
+        if self.restarts[n].formatted_at < Some(first.at) {
+            return false;
+        }
+        if caught_up.data["dataKept"]["how"] == "its process did not restart" {
+            return true;
+        }
+
+        // The leader's count starts again with each process and each election.
+        let Some(leader) = w.leader() else { return false };
+        let Some(log_size) = w.own_writer(leader) else { return false };
+        let Some(size_before) = first.data["baseline"]["nodeWriter"].as_i64() else { return false };
+        let plausibly_received = plausibly_received(log_size, size_before);
+        w.replication(leader).iter().any(|replica| {
+            replica.endpoint.host == w.address(n).host && replica.total_bytes_sent as i64 > plausibly_received
+        })
     }
 
     /// Notes each loss and doubt, and forgets those that an operator has reviewed.
@@ -58,8 +112,20 @@ impl Checker {
             ("ApprovalGranted", _) => self.review_by_approval(update, entry),
             ("UpdatePlanned", _) => self.review_by_waivers(update),
             ("RetryRequested", _) => self.review_by_retry(update, entry),
+            _ if entry.is_end() => self.unreviewed_doubts.extend(self.formatted_unjudged(update).map(|n| (update, n))),
             _ => {}
         }
+    }
+
+    /// The voter whose volume an update has formatted, if it has not judged that node's data since.
+    fn formatted_unjudged(&self, update: Uuid) -> Option<usize> {
+        let n = (0..self.voters).find(|n| self.restarts[*n].formatted_at.is_some())?;
+        let formatted_at = self.restarts[n].formatted_at?;
+
+        let of_node = || self.histories[&update].iter().filter(|e| self.node_of(e) == Some(n));
+        let is_by_this_update = of_node().any(|e| e.kind == "TaskStarted" && e.at <= formatted_at);
+        let is_judged = of_node().any(|e| e.kind == "CaughtUp" && e.at > formatted_at);
+        (is_by_this_update && !is_judged).then_some(n)
     }
 
     /// Whether a command has really begun on node `n` since its selection.

@@ -164,36 +164,37 @@ impl Checker {
             return;
         }
 
+        if self.is_formatting_evident(w, n, entry) || self.is_emptying_evident(w, update, n, entry) {
+            let how = entry.data.pointer("/dataKept/how").and_then(Value::as_str).unwrap_or_default();
+            let what = format!("{} came back empty, but is reported to have kept its data: {how}", self.names[n]);
+            self.violation("data", entry.at, what);
+        }
+    }
+
+    /// Whether a node was emptied while it was stopped, or lost its volume during a task, and a worker can see that.
+    fn is_emptying_evident(&self, w: &World, update: Uuid, n: usize, entry: &Entry) -> bool {
         let is_its_stop = |e: &&Entry| takes_node_down(e) && e.text("node") == self.names[n];
-        let Some(stop) = self.histories[&update].iter().rev().find(is_its_stop) else { return };
+        let Some(latest) = self.histories[&update].iter().rev().find(is_its_stop) else { return false };
+        let stop = if latest.kind == "TaskStarted" { self.first_attempt(n).unwrap_or(latest) } else { latest };
         let is_emptied = match stop.kind.as_str() {
             "TaskStarted" => self.nodes[n].unmounted_since >= Some(stop.at),
             _ => self.nodes[n].is_emptied,
         };
         if !is_emptied {
-            return;
+            return false;
         }
 
-        let Some(size_at_stop) = stop.data.pointer("/baseline/nodeWriter").and_then(Value::as_i64) else { return };
-        let Some(log_size) = w.leader().and_then(|leader| w.own_writer(leader)) else { return };
+        let Some(size_at_stop) = stop.data["baseline"]["nodeWriter"].as_i64() else { return false };
+        let Some(log_size) = w.leader().and_then(|leader| w.own_writer(leader)) else { return false };
 
         // A process can be refilled and exit between two polls, so that the worker never sees how much it received.
         let process_of = |e: &Entry| e.text("instanceIdOfProcess").to_owned();
         let rejoined = self.histories[&update].iter().rev().find(|e| e.kind == "NodeRejoined");
         let has_restarted = rejoined.is_some_and(|rejoined| process_of(rejoined) != process_of(entry));
         if has_restarted && log_size as u64 <= w.config().catch_up_bytes_per_second {
-            return;
+            return false;
         }
-
-        // Up to half of a small log may be resent without suspicion. The extra 10% covers writes since the event was
-        // sent.
-        let missed = log_size - size_at_stop;
-        let plausibly_received = (2 * missed + log_size / 2) * 11 / 10;
-        if log_size > plausibly_received {
-            let how = entry.data.pointer("/dataKept/how").and_then(Value::as_str).unwrap_or_default();
-            let what = format!("{} came back empty, but is reported to have kept its data: {how}", self.names[n]);
-            self.violation("data", entry.at, what);
-        }
+        log_size > super::data_loss::plausibly_received(log_size, size_at_stop)
     }
 
     /// Gossip can drop a node that is down. If that node is a configured seed, the plan must report it as missing.

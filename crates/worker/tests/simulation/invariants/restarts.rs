@@ -23,6 +23,10 @@ pub(super) struct Restarts {
     refused: Option<Uuid>,
     /// Since when the node has been out of service after a restart that the update caused.
     pub down_since: Option<Duration>,
+    /// When the update last caused one.
+    caused_at: Option<Duration>,
+    /// When a command formatted the node's volume.
+    pub formatted_at: Option<Duration>,
 }
 
 /// A restart that a command has scheduled.
@@ -73,6 +77,11 @@ impl Checker {
         self.runs[..run].iter().any(|earlier| earlier.id == self.runs[run].id)
     }
 
+    /// Whether an earlier attempt of the node's current update has restarted it.
+    pub fn has_restarted_since_selection(&self, n: usize) -> bool {
+        self.last_of(n, &["NodeSelected"]).is_some_and(|selected| self.restarts[n].caused_at >= Some(selected.at))
+    }
+
     /// Records that an attempt has failed without touching the node.
     pub fn command_is_refused(&mut self, now: Duration, run: usize) {
         self.restarts[self.runs[run].node].refused = self.runs[run].intent;
@@ -112,6 +121,7 @@ impl Checker {
         self.note(now, format!("{} restarts", self.names[n]));
         self.observe_processes(w);
         self.restarts[n].down_since = Some(now);
+        self.restarts[n].caused_at = Some(now);
 
         let is_down = |m: &usize| *m != n && (self.nodes[*m].out_by_update || self.restarts[*m].down_since.is_some());
         if n < self.voters

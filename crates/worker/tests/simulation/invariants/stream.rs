@@ -48,6 +48,12 @@ impl Checker {
         }
 
         for record in store.committed_from(std::mem::replace(&mut self.read_to, len)) {
+            // The checker keeps a history that an admin deletes.
+            if record.event_type == "$streamDeleted" {
+                self.note(cluster.now(), format_args!("store {} is deleted", record.stream));
+                continue;
+            }
+
             self.check_access(cluster.now(), record);
             if is_checked(&record.stream) && !self.access.is_foreign(&record.stream) {
                 self.check_record(cluster, record.clone());

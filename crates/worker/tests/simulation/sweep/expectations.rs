@@ -24,6 +24,9 @@ impl Case {
         let setup = &self.setup;
         if setup.lost {
             self.check_data_loss(played)
+        } else if setup.formatting {
+            let has_failed = played.verdict == "UpdateFailed dataLost";
+            ensure(has_failed || self.is_steered(), played, "a failure with dataLost")
         } else if let Some(times) = setup.refusals {
             self.check_refusals(times, played)
         } else if setup.forgotten {
@@ -116,6 +119,7 @@ impl Case {
         let was_parked = played.trace.contains("gate=dataLoss");
         ensure(played.verdict == "UpdateFailed dataLost", played, "a failure with dataLost")?;
         ensure(was_parked, played, "a park of the second update")?;
+        ensure(played.trace.contains(" is deleted") == self.setup.deleted, played, "the setup's deletion")?;
         ensure(played.stops == [1, 1, 1], played, "one stop of each node")
     }
 

@@ -79,7 +79,7 @@ impl Case {
             s.ends_within = ENDS_WITHIN;
         }
 
-        if self.setup.replacing {
+        if self.setup.replacing || self.setup.deleted {
             // The repair follows the end of the first update.
             s.ends_within = ENDS_WITHIN;
         }
@@ -222,6 +222,13 @@ impl Setup {
             s.operator = Some(SLOW_OPERATOR);
         }
 
+        if self.deleted {
+            crate::losses::add_deletion(s);
+        }
+        if self.formatting {
+            crate::losses::add_formatting(s, 0);
+        }
+
         if self.doubted {
             *s = s.clone().with_update_after_doubt();
             s.operator = Some(SLOW_OPERATOR);
@@ -336,6 +343,7 @@ impl Operation {
             }
             Self::Inspect => run(Script::INSPECT),
             Self::Upgrade => run(Script::UPGRADE),
+            Self::UpgradeOnce => run(Script::UPGRADE_ONCE),
             Self::Patch => run(Script::PATCH),
             Self::RefusedPatch => run(Script::REFUSED),
             Self::RefusedRerun => run(Script::RERUN_REFUSED),

@@ -15,6 +15,8 @@ pub enum Operation {
     Inspect,
     /// A command that restarts the service.
     Upgrade,
+    /// The same, but a rerun finds its work done.
+    UpgradeOnce,
     /// A command that restarts the service, and reboots the machine a minute after it has returned.
     Patch,
     /// A patch that fails before it reaches the node.
@@ -70,6 +72,10 @@ pub struct Setup {
     pub mistaken: bool,
     /// Whether a voter loses its data, and a second update follows.
     pub lost: bool,
+    /// Whether the first update's history is deleted before that second one is requested.
+    pub deleted: bool,
+    /// Whether the command formats a voter's volume.
+    pub formatting: bool,
     /// Whether a voter is down at first, so that its data is in doubt, and a second update follows.
     pub doubted: bool,
     /// Whether the command replaces a voter's instance, and a second update follows.
@@ -183,6 +189,8 @@ impl Setup {
             dropped,
             mistaken,
             lost,
+            deleted,
+            formatting,
             doubted,
             replacing,
             unvalidated,
@@ -223,6 +231,8 @@ impl Setup {
             (dropped, "+dropped"),
             (mistaken, "+mistaken"),
             (lost, "+lost"),
+            (deleted, "+deleted"),
+            (formatting, "+formatting"),
             (doubted, "+doubted"),
             (replacing, "+replacing"),
             (unvalidated, "+unvalidated"),
@@ -318,6 +328,7 @@ fn with_cluster_faults(plain: Setup) -> Vec<Setup> {
         Operation::Scavenge | Operation::Upgrade => vec![Setup { shaped: true, ..plain }],
         Operation::Inspect => vec![Setup { outage: true, ..plain }],
         Operation::Reboot
+        | Operation::UpgradeOnce
         | Operation::Patch
         | Operation::RefusedPatch
         | Operation::RefusedRerun
@@ -357,9 +368,8 @@ fn run_by_apply(full: Setup) -> impl Iterator<Item = Setup> {
     let variants: &[Apply] = match full.operation {
         Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
         Scavenge | Patch => &[Apply::Recovered, Apply::TimedOut],
-        Restart | Reboot | Inspect | Upgrade | RefusedPatch | RefusedRerun | NoRestart | Image | HeldImage => {
-            &[Apply::Repeated]
-        }
+        Restart | Reboot | Inspect | Upgrade | UpgradeOnce | RefusedPatch | RefusedRerun | NoRestart | Image
+        | HeldImage => &[Apply::Repeated],
     };
     let with_cleanups = Setup { probe: false, group: full.operation == Resize, ..full };
     variants.iter().map(move |apply| Setup { apply: Some(*apply), ..with_cleanups })
@@ -420,5 +430,9 @@ fn rare_setups() -> Vec<Setup> {
         Setup { booked: true, restricted: true, ..resize },
         Setup { operation: Operation::Image, ..resize },
         Setup { operation: Operation::HeldImage, ..resize },
+        Setup { operation: Operation::UpgradeOnce, ..resize },
+        Setup { formatting: true, operation: Operation::UpgradeOnce, ..resize },
+        Setup { formatting: true, operation: Operation::Upgrade, ..resize },
+        Setup { lost: true, deleted: true, ..resize },
     ]
 }
