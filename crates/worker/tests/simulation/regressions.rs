@@ -7,11 +7,12 @@ use esdb_rollout_sim::model::Fault;
 use esdb_rollout_sim::world::Spelling::{Private, Public};
 use esdb_rollout_sim::world::{Random, Shape};
 
+use crate::bookings::BookingAct;
 use crate::bugs::Bug;
 use crate::lasting::{Damage, LastingFault};
 use crate::parallel::on_all_processors;
 use crate::play::{Played, play};
-use crate::scenario::{Act, Command, Cue, FaultKind, Planned, Scenario, Side, Site};
+use crate::scenario::{Act, Command, Cue, FaultKind, OLD, Planned, Scenario, Side, Site};
 use crate::{apply, canary, groups, maintenance, reverted, shapes};
 
 #[track_caller]
@@ -98,6 +99,19 @@ fn the_end_of_an_unfinished_task_waits_to_know_which_nodes_run() {
     let played = play(&s, None);
     assert_no_violations(&played);
     assert_trace_has(&played, "TaskEnded esdb-3 outcome=suspended");
+}
+
+#[test]
+fn a_booking_is_cancelled_while_another_update_has_stopped_a_node() {
+    let seconds = Duration::from_secs;
+    let mut s = Scenario { heal_at: seconds(30), steered: true, ..Scenario::calm(7) };
+    let books = BookingAct::Books { number: 0, target: OLD, starts_in: Some(seconds(600)), limit: None };
+    s.acts.push((seconds(1), Act::Booking(books)));
+    s.cued.push((Cue::SecondNode, seconds(2), Act::Booking(BookingAct::Cancels(0))));
+
+    let played = play(&s, None);
+    assert_completed_without_violations(&played);
+    assert_trace_has(&played, "UpdateCancelled");
 }
 
 #[test]

@@ -108,6 +108,8 @@ impl Checker {
         let listed: BTreeSet<&str> = end.list("notRunning").filter_map(Value::as_str).collect();
         // A node that was not a member at planning time is reported by the plan instead.
         let planned: Vec<String> = self.histories[&update].iter().flat_map(Entry::planned).map(str::to_owned).collect();
+        // A booking can end without ever holding the cluster, while another update has a node out of service.
+        let was_admitted = self.admissions.iter().any(|(_, admitted)| *admitted == update);
 
         for n in 0..self.nodes.len() {
             let is_listed = listed.contains(self.names[n].as_str());
@@ -120,7 +122,7 @@ impl Checker {
 
             // A node that was since stopped externally may stay down, if the final event lists it as not running.
             let may_stay_down = self.nodes[n].stopped_externally && is_listed;
-            if self.nodes[n].out_by_update && !may_stay_down {
+            if was_admitted && self.nodes[n].out_by_update && !may_stay_down {
                 let what = format!(
                     "{} was stopped by us and is not back; the final event lists {listed:?} as not running",
                     self.names[n]
