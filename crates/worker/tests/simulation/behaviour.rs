@@ -29,7 +29,8 @@ impl Write for HashedLog {
     }
 }
 
-/// From now on, hashes every log line with its target. `StatusCheck::compare` logs each status.
+/// From now on, hashes every log line with its target. `StatusCheck::compare` logs each status, and
+/// `Checker::check_access` what is written to an event store with users.
 pub fn hash_the_log() {
     let format = tracing_subscriber::fmt().without_time().with_ansi(false).with_max_level(Level::TRACE);
     format.with_writer(|| HashedLog).init();

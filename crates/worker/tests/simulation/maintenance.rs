@@ -216,9 +216,9 @@ fn script(r: &mut Random) -> Script {
     }
 }
 
-/// In some later seeds, the command times out before its reboot.
+/// In some seeds, the command times out before its reboot.
 pub fn draw_timeout(s: &mut Scenario) {
-    let is_drawn = Random::named(s.seed, "command timeout").percent(25) && s.is_a_later_seed();
+    let is_drawn = Random::named(s.seed, "command timeout").percent(25);
     if s.script.declared == Declared::Machine && (is_drawn || std::env::var_os("ESDB_ROLLOUT_TIMES_OUT").is_some()) {
         s.script = Script { replaces: s.script.replaces, ..Script::IMAGE };
     }

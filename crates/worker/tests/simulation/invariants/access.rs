@@ -48,6 +48,9 @@ impl Checker {
         }
 
         let data: Value = serde_json::from_slice(&record.data).unwrap_or_default();
+        // For `behaviour_hash`, because the trace omits the locks, the index and the offers.
+        tracing::trace!(stream, event_type = %record.event_type, %data);
+
         if let Some(subject) = stream.strip_prefix("$$") {
             let operators = json!(["$admins", "$ops", "esdb-rollout"]);
             let acl = &data["$acl"];
