@@ -56,7 +56,7 @@ const STAGES: &[Stage] = &[
     |d, _| d.task_step(),
     // Before a completion, wait up to 60 s for the projections and subscription groups that a resignation interrupted.
     |d, _| d.await_workloads(),
-    // Before a completion, wait up to 30 s for successful calls between the last node and its peers.
+    // Before a completion, wait for successful calls between the last node and its peers.
     |d, _| d.await_peer_calls(),
 ];
 

@@ -14,6 +14,10 @@ use crate::update::{Decision, PeerCallsPoll};
 /// A healthy node gets a peer's call within seconds, so only a longer wait is recorded.
 const RECORDED_AFTER: Duration = Duration::from_secs(10);
 
+/// How long a node is watched whose metrics count its own calls, but none of a peer. With a long gossip interval, its
+/// peers take longer than [`WATCHED_FOR`] to list it as dead twice.
+const WATCHED_IF_SUSPECT: Duration = Duration::from_mins(2);
+
 /// The intervals between reads of the metrics: during the watch, and afterwards, which may be for days.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -76,6 +80,12 @@ impl DecisionContext<'_> {
         }
     }
 
+    fn watch_limit(&self, restarted: &RestartedNode) -> Duration {
+        let calls = self.gossip_calls(&restarted.node);
+        let is_suspect = calls.is_some_and(|calls| calls.own == OwnCalls::SomeSucceeded && !calls.has_accepted);
+        if is_suspect && !self.lacks_metrics(restarted) { WATCHED_IF_SUSPECT } else { WATCHED_FOR }
+    }
+
     /// The nodes whose metrics are needed.
     pub(in crate::update) fn peer_calls_poll(&self) -> Option<PeerCallsPoll> {
         let unverified = self.unverified_node();
@@ -87,7 +97,8 @@ impl DecisionContext<'_> {
         }
 
         let is_watching = unverified.is_some_and(|restarted| {
-            self.watched_for(restarted) < WATCHED_FOR && !self.lacks_metrics(restarted) && self.state.parked.is_none()
+            let has_time_left = self.watched_for(restarted) < self.watch_limit(restarted);
+            has_time_left && !self.lacks_metrics(restarted) && self.state.parked.is_none()
         });
         Some(PeerCallsPoll { nodes, every: if is_watching { POLL_INTERVAL } else { IDLE_POLL_INTERVAL } })
     }
@@ -155,15 +166,16 @@ impl DecisionContext<'_> {
 
         // Failed calls end with a success or a denial, which for a newer process is due after the watch.
         let watched_for = self.watched_for(restarted);
+        let limit = self.watch_limit(restarted);
         let awaited = if self.have_own_calls_failed(restarted) {
             "make a successful call to a peer"
-        } else if watched_for < WATCHED_FOR {
+        } else if watched_for < limit {
             "accept a peer's call"
         } else {
             return None;
         };
 
-        let detail = format!("waiting up to {} s for {} to {awaited}", WATCHED_FOR.as_secs(), restarted.node);
+        let detail = format!("waiting up to {} s for {} to {awaited}", limit.as_secs(), restarted.node);
         Some(Decision::Wait(self.waiting(None, Code::PEER_CALL_AWAITED, detail, watched_for >= RECORDED_AFTER)))
     }
 

@@ -5,7 +5,7 @@
 //! the next.
 //!
 //! A node passes as soon as its metrics count a success in both directions. Until then, it is watched for 30 s after its
-//! catch-up.
+//! catch-up, or for two minutes if they count only its own calls.
 //!
 //! - It denies its peers if one lists it as dead, alive and dead again: the peer's calls fail, and its own succeed.
 //! - Its peers deny it if its metrics still count only failures of its own calls. Such a voter may also stay `Unknown`.
