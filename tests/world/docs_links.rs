@@ -118,8 +118,9 @@ fn every_link_resolves_in_the_archive() {
 
 #[test]
 fn every_link_resolves_in_the_package() {
-    // Like `.ci/run`, this builds the package only where dpkg exists.
     if Command::new("dpkg-deb").arg("--version").output().is_err() {
+        assert!(std::env::var_os("CI").is_none(), "dpkg-deb is not installed");
+        eprintln!("skipped: dpkg-deb is not installed");
         return;
     }
 

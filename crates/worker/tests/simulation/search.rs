@@ -27,7 +27,7 @@ fn from_environment(name: &str) -> Option<u64> {
 
 fn how_to_reproduce(seed: u64) -> String {
     format!(
-        "To reproduce it with the full trace:\n    ESDB_ROLLOUT_SEED={seed} cargo simulate -- one_seed --nocapture\n"
+        "To reproduce it with the full trace:\n    ESDB_ROLLOUT_SEED={seed} cargo simulate -- one_seed --ignored --nocapture\n"
     )
 }
 
@@ -99,10 +99,10 @@ impl FormatTime for VirtualTime {
     }
 }
 
-/// Prints the full trace of `ESDB_ROLLOUT_SEED`. Without that variable, it does nothing.
 #[test]
+#[ignore = "prints the full trace of ESDB_ROLLOUT_SEED"]
 fn one_seed() {
-    let Some(seed) = from_environment("ESDB_ROLLOUT_SEED") else { return };
+    let seed = from_environment("ESDB_ROLLOUT_SEED").expect("ESDB_ROLLOUT_SEED must be set");
     if std::env::var_os("RUST_LOG").is_some() {
         let log = tracing_subscriber::fmt().with_env_filter(tracing_subscriber::EnvFilter::from_default_env());
         log.with_timer(VirtualTime(OnceLock::new())).with_ansi(false).init();
