@@ -31,6 +31,37 @@ jobs:
           echo "ESDB_ROLLOUT_SEED=$ESDB_ROLLOUT_SEED ESDB_ROLLOUT_SEEDS=$ESDB_ROLLOUT_SEEDS"
           cargo simulate --locked
 
+  crashes:
+    name: The whole crash sweep, shard ${{ matrix.shard }}
+    # The sweep takes hours and grows with every decision, whereas a hosted job ends after six hours.
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [0, 1, 2, 3]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
+      - run: cargo simulate --locked --no-run
+      - run: cargo crashes
+        env:
+          ESDB_ROLLOUT_SHARD: ${{ strategy.job-index }}/${{ strategy.job-total }}
+
+  fuzz:
+    name: A build of the fuzz targets
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.100.1 --profile minimal && rustup default 1.100.1
+      # They are a workspace of their own, which takes the versions of the program's libraries from its lock file.
+      - run: cp Cargo.lock .fuzz && cargo build --manifest-path .fuzz/Cargo.toml
+
   properties:
     name: Property tests and tests in virtual time, with a new seed
     runs-on: ubuntu-24.04

@@ -159,6 +159,13 @@ fn sampled_crashes_keep_the_stream_accurate_and_leak_nothing() {
     assert!(crashes >= setups.len() * SAMPLED * 9 / 10, "only {crashes} runs reached their crash");
 }
 
+/// The setups that `ESDB_ROLLOUT_SHARD` selects, by default all. The shards `0/N` to `N-1/N` have each setup once.
+fn setups_of_shard() -> impl Iterator<Item = Setup> {
+    let shard = std::env::var("ESDB_ROLLOUT_SHARD").unwrap_or_else(|_| "0/1".to_owned());
+    let (index, count) = shard.split_once('/').expect("ESDB_ROLLOUT_SHARD must be INDEX/COUNT, such as 0/4");
+    setups().into_iter().skip(index.parse().unwrap()).step_by(count.parse().unwrap())
+}
+
 /// `ESDB_ROLLOUT_CASE` selects the cases with that name prefix. A full name also prints the trace.
 #[test]
 #[ignore = "slow; run with cargo crashes"]
@@ -168,7 +175,7 @@ fn every_crash_keeps_the_stream_accurate_and_leaks_nothing() {
 
     let mut total = Tally::default();
     let mut planned_crashes = 0;
-    for setup in setups() {
+    for setup in setups_of_shard() {
         let steered = STEERINGS.map(|steering| Case { setup, steering, crash: None });
         let uncrashed: Vec<Case> = steered.into_iter().filter(may_match).collect();
         if uncrashed.is_empty() {
