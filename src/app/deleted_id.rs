@@ -35,6 +35,5 @@ async fn may_hide_events(log: &dyn EventLog, stream: &StreamName) -> Result<bool
         Err(error) => return Err(error),
     };
 
-    let is_truncated = metadata["$tb"].as_u64().is_some_and(|first| first > 0);
-    Ok(is_truncated || metadata["$maxAge"].is_u64())
+    Ok(["$tb", "$maxAge"].iter().any(|key| metadata[key].as_u64().is_some_and(|value| value > 0)))
 }

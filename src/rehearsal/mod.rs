@@ -367,7 +367,7 @@ fn has_stopped_an_instance(history: &[Recorded]) -> bool {
 async fn prepare(log: &EventStoreLog) -> Result<(), RehearsalError> {
     let initialising = async {
         if !log.has_users().await {
-            checkpoint::initialise(log).await?;
+            checkpoint::initialise(log, fresh_id()).await?;
             checkpoint::limit(log).await?;
         }
         Ok(())

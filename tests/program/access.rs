@@ -1,6 +1,7 @@
 //! Event stores with a restrictive default ACL or stream policies. The tests run the printed commands in a shell.
 
 mod first_write;
+mod init;
 mod operators;
 
 use std::convert::identity;

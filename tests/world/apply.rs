@@ -492,7 +492,7 @@ async fn a_retry_that_waits_for_a_worker_is_run_instead_of_a_second_update() {
     retry.resumes = serde_json::from_value(done).unwrap();
     retry.target_instance_type = None;
     retry.spec = Spec::new(Operation::Restart);
-    esdb_rollout::store::checkpoint::initialise(&*fixture.rig.log).await.unwrap();
+    esdb_rollout::store::checkpoint::initialise(&*fixture.rig.log, uuid::Uuid::max()).await.unwrap();
     fixture.rig.append(retry.into(), 1).await;
 
     assert_eq!(fixture.apply("--strategy Ec2InstanceRestart --yes").result().await, Ok(Exit::Completed));

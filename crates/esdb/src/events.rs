@@ -83,8 +83,15 @@ pub(super) fn to_stored_event(event: ResolvedEvent) -> Option<StoredEvent> {
     } = event.link.or(event.event)?;
 
     let custom_metadata = parse_metadata(&custom_metadata).unwrap_or(Value::Null);
-    // The server parses its settings, policies and stream metadata as JSON, whatever their content type.
-    let value = if is_json || stream_id.starts_with('$') { parse_data(&data, &custom_metadata) } else { None };
+    let value = if stream_id.starts_with("$$") && !is_json {
+        // The server takes a stream's metadata for empty unless it is marked as JSON.
+        Some(Value::Object(Default::default()))
+    } else if is_json || stream_id.starts_with('$') {
+        // It parses its settings and policies whatever their content type.
+        parse_data(&data, &custom_metadata)
+    } else {
+        None
+    };
 
     // The `eventstore` crate drops fractional seconds, so use the server's 100 ns ticks.
     let ticks = metadata.get("created").and_then(|ticks| ticks.parse::<i128>().ok());

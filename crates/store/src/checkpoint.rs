@@ -2,11 +2,13 @@
 
 use serde::Deserialize;
 use serde_json::json;
+use uuid::Uuid;
 
-use crate::codec::access::event_after;
+use crate::codec::access::{event_after, with_random_id};
 use crate::codec::{CHECKPOINT, CheckpointMoved};
 use crate::domain::ids::{CHECKPOINT_STREAM, Revision, StreamName};
 use crate::index;
+use crate::locks::lock_own;
 use crate::ports::{AppendError, EventLog, Expected, Position, ReadError};
 
 /// How many write conflicts an initialisation retries.
@@ -32,8 +34,14 @@ impl Checkpoint {
     }
 
     /// Replaces this checkpoint, unless another process has done so.
-    pub async fn replace(&self, log: &dyn EventLog, record: &CheckpointMoved) -> Result<(), AppendError> {
-        let event = event_after(&stream(), self.revision, CHECKPOINT, json!(record));
+    pub async fn replace(&self, log: &dyn EventLog, record: &CheckpointMoved, random: Uuid) -> Result<(), AppendError> {
+        let mut event = event_after(&stream(), self.revision, CHECKPOINT, json!(record));
+
+        // The stream may have been soft-deleted, which removes its lock.
+        if self.revision.is_none() {
+            lock_own(log, &stream()).await?;
+            event = with_random_id(event, random);
+        }
         log.append(&stream(), Expected::after(self.revision), vec![event]).await?;
         Ok(())
     }
@@ -44,7 +52,7 @@ pub async fn is_initialised(log: &dyn EventLog) -> Result<bool, ReadError> {
 }
 
 /// Writes the first checkpoint, so that workers process only later requests. Returns whether there was none.
-pub async fn initialise(log: &dyn EventLog) -> Result<bool, AppendError> {
+pub async fn initialise(log: &dyn EventLog, random: Uuid) -> Result<bool, AppendError> {
     let mut conflicts = 0;
     loop {
         let checkpoint = Checkpoint::read(log).await?;
@@ -57,7 +65,7 @@ pub async fn initialise(log: &dyn EventLog) -> Result<bool, AppendError> {
             next_entry: Some(index::end(log).await?),
             ..CheckpointMoved::from(position.unwrap_or(Position::START))
         };
-        match checkpoint.replace(log, &record).await {
+        match checkpoint.replace(log, &record, random).await {
             Ok(()) => return Ok(true),
             Err(AppendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
             Err(error) => return Err(error),

@@ -3,7 +3,7 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 
-use crate::codec::access::{Restriction, event_after, is_bare_lock, is_locked, with_lock};
+use crate::codec::access::{Restriction, event_after, is_bare_lock, is_full_lock, is_locked, with_lock};
 use crate::domain::ids::{ACCESS_STREAM, INDEX_STREAM, Revision, StreamName};
 use crate::ports::{AppendError, EventLog, Expected, NewEvent, ReadError, StoredEvent};
 
@@ -56,9 +56,18 @@ pub(crate) async fn read_if_locks_are_used<T>(
     if needs_lock? { result.map(Some) } else { Ok(None) }
 }
 
+/// Whether no other user than operators can write the stream. Nobody can write a hard-deleted one.
 pub async fn has_lock(log: &dyn EventLog, stream: &StreamName) -> Result<bool, ReadError> {
+    match log.read_last(&stream.metadata_stream()).await {
+        Err(ReadError::Refused { .. }) if is_hard_deleted(log, stream).await => Ok(true),
+        metadata => Ok(metadata?.is_some_and(|metadata| is_locked(&metadata.data))),
+    }
+}
+
+/// Whether every operator can write the stream, and no other user.
+pub(crate) async fn has_full_lock(log: &dyn EventLog, stream: &StreamName) -> Result<bool, ReadError> {
     let metadata = log.read_last(&stream.metadata_stream()).await?;
-    Ok(metadata.is_some_and(|metadata| is_locked(&metadata.data)))
+    Ok(metadata.is_some_and(|metadata| is_full_lock(&metadata.data)))
 }
 
 /// Whether the event store uses locks, and this stream has none, so that its events may be any user's.
@@ -66,27 +75,36 @@ pub(crate) async fn lacks_lock(log: &dyn EventLog, stream: &StreamName) -> Resul
     Ok(uses_locks(log).await? && !has_lock(log, stream).await?)
 }
 
-/// Locks a stream, whether or not it exists.
-pub async fn lock(log: &dyn EventLog, stream: &StreamName) -> Result<(), AppendError> {
+/// What happens to a lock that excludes some operators.
+#[derive(Clone, Copy, Debug)]
+pub enum NarrowLock {
+    Keep,
+    Widen,
+}
+
+/// Locks a stream, whether or not it exists, unless it is hard-deleted.
+pub async fn lock(log: &dyn EventLog, stream: &StreamName, narrow: NarrowLock) -> Result<(), AppendError> {
     let metadata_stream = stream.metadata_stream();
     let locking = |last: Option<&StoredEvent>, revision| {
         let metadata = last.map_or(&Value::Null, |last| &last.data);
-        if is_locked(metadata) {
+        let is_done = match narrow {
+            NarrowLock::Keep => is_locked(metadata),
+            NarrowLock::Widen => is_full_lock(metadata),
+        };
+        if is_done {
             return None;
         }
         Some(event_after(&metadata_stream, revision, "$metadata", with_lock(metadata)))
     };
-    append_after_last(log, &metadata_stream, locking).await
+
+    match append_after_last(log, &metadata_stream, locking).await {
+        Err(AppendError::Refused { .. }) if is_hard_deleted(log, stream).await => Ok(()),
+        result => result,
+    }
 }
 
-/// Locks each stream but a hard-deleted one, which nobody can write.
-pub async fn lock_all(log: &dyn EventLog, streams: Vec<StreamName>) -> Result<(), AppendError> {
-    let locking = |stream: StreamName| async move {
-        match lock(log, &stream).await {
-            Err(AppendError::Refused { .. }) if is_hard_deleted(log, &stream).await => Ok(()),
-            result => result,
-        }
-    };
+pub async fn lock_all(log: &dyn EventLog, streams: Vec<StreamName>, narrow: NarrowLock) -> Result<(), AppendError> {
+    let locking = |stream: StreamName| async move { lock(log, &stream, narrow).await };
     stream::iter(streams).map(locking).buffered(CONCURRENT_LOCKS).try_collect().await
 }
 
@@ -103,7 +121,7 @@ pub async fn lock_own(log: &dyn EventLog, stream: &StreamName) -> Result<(), App
         return Ok(());
     }
     test_append(log, &INDEX_STREAM.into()).await?;
-    lock(log, stream).await
+    lock(log, stream, NarrowLock::Keep).await
 }
 
 /// Locks a stream that nobody has used. `usage` is what the caller has just read.

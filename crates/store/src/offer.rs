@@ -4,7 +4,7 @@
 use crate::codec::access::{decode_offer, encode_offer};
 use crate::domain::ids::{NEXT_STREAM, Revision, StreamName, UpdateId};
 use crate::index;
-use crate::locks::{Usage, has_lock, lock_unused, uses_locks};
+use crate::locks::{NarrowLock, Usage, has_lock, lock, lock_unused, uses_locks};
 use crate::ports::{AppendError, EventLog, Expected, ReadError};
 use crate::requests::cluster_of;
 
@@ -28,6 +28,10 @@ pub async fn renew(log: &dyn EventLog, fresh: UpdateId) -> Result<UpdateId, Appe
         return Ok(update);
     }
 
+    // A soft delete removes the lock too.
+    if needs_lock && last.is_none() {
+        lock(log, &next, NarrowLock::Keep).await?;
+    }
     if needs_lock {
         let stream = fresh.stream();
         lock_unused(log, &stream, Usage::read(log, &stream).await?).await?;

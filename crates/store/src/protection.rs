@@ -5,13 +5,14 @@
 //! record before the locks, so it counts only once the checkpoint follows it.
 
 use futures::future::try_join_all;
+use uuid::Uuid;
 
 use crate::checkpoint;
-use crate::codec::access::{Method, Opening, Restriction};
+use crate::codec::access::{Method, Opening, Restriction, with_random_id};
 use crate::domain::ids::{ACCESS_STREAM, ClusterName, StreamName, UpdateId};
 use crate::event::Reason;
 use crate::lock_test::{self, LockTest};
-use crate::locks::{Usage, append_after_last, has_lock, lock_all, restriction};
+use crate::locks::{NarrowLock, Usage, append_after_last, has_lock, lock_all, restriction};
 use crate::ports::{AppendError, EventLog, ReadError, StoredEvent};
 use crate::{index, offer, streams};
 
@@ -151,7 +152,7 @@ async fn restrict(log: &dyn EventLog, cluster: &ClusterName, fresh: UpdateId) ->
     if !do_locks_work(log).await? {
         return Ok(Protection::Open(Opening::NoLocks));
     }
-    lock_all(log, streams::all([cluster])).await?;
+    lock_all(log, streams::all([cluster]), NarrowLock::Keep).await?;
 
     // Another user may have written before the locks.
     let protection = Protection::read(log, cluster).await?;
@@ -159,7 +160,7 @@ async fn restrict(log: &dyn EventLog, cluster: &ClusterName, fresh: UpdateId) ->
         return Ok(protection);
     }
 
-    record(log, Method::StreamAcls, std::slice::from_ref(cluster)).await?;
+    record(log, Method::StreamAcls, std::slice::from_ref(cluster), fresh.0).await?;
     initialise(log, fresh).await?;
     Ok(Protection::Restricted(Method::StreamAcls))
 }
@@ -194,7 +195,12 @@ async fn is_known_to_use_acls(log: &dyn EventLog) -> Result<bool, ReadError> {
 }
 
 /// Adds clusters to the recorded ones. Before the checkpoint, a record that precedes its lock is replaced instead.
-pub async fn record(log: &dyn EventLog, method: Method, clusters: &[ClusterName]) -> Result<(), AppendError> {
+pub async fn record(
+    log: &dyn EventLog,
+    method: Method,
+    clusters: &[ClusterName],
+    random: Uuid,
+) -> Result<(), AppendError> {
     let stream = StreamName::from(ACCESS_STREAM);
     let is_initialised = checkpoint::is_initialised(log).await?;
     let locked_at = log.read_last(&stream.metadata_stream()).await?.and_then(|lock| lock.position);
@@ -210,14 +216,14 @@ pub async fn record(log: &dyn EventLog, method: Method, clusters: &[ClusterName]
         if recorded.as_ref() == Some(&restriction) {
             return None;
         }
-        Some(restriction.encode(&stream, revision))
+        Some(with_random_id(restriction.encode(&stream, revision), random))
     };
     append_after_last(log, &stream, recording).await
 }
 
 /// Writes the first checkpoint and the first offer.
 async fn initialise(log: &dyn EventLog, fresh: UpdateId) -> Result<(), AppendError> {
-    if !checkpoint::initialise(log).await? {
+    if !checkpoint::initialise(log, fresh.0).await? {
         return Ok(());
     }
 

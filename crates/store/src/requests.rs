@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::codec::decode;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::index;
-use crate::locks::{Usage, has_lock, lacks_lock, lock_unused, read_if_locks_are_used, stale_read};
+use crate::locks::{Usage, has_full_lock, lacks_lock, lock_unused, read_if_locks_are_used, stale_read};
 use crate::offer::offered;
 use crate::ports::{AppendError, EventLog, Expected, NewEvent, ReadError, StoredEvent};
 use crate::reads::UNTIMED;
@@ -73,7 +73,7 @@ pub async fn list_if_equal(
     let stream = update.stream();
     let (stored, is_locked, last_entry) = futures::join!(
         log.read(&stream, Revision(0), events.len() + 1),
-        read_if_locks_are_used(log, has_lock(log, &stream)),
+        read_if_locks_are_used(log, has_full_lock(log, &stream)),
         index::last_entry(log),
     );
     let stored = stored?;

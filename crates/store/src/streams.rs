@@ -8,6 +8,22 @@ pub const REVIEW_STREAM: &str = "updateFailures";
 /// The stream that all tests of notification channels share.
 pub const NOTIFY_TEST_STREAM: &str = "updateWorkerNotifyTest";
 
+/// The event types that this program writes to the streams of [`all`].
+pub const OWN_EVENT_TYPES: [&str; 12] = [
+    "AccessRestricted",
+    "AwsEventsSeen",
+    "CheckpointMoved",
+    "ClusterFrozen",
+    "ClusterThawed",
+    "FailuresReviewed",
+    "NotifyTest",
+    "ProbeReported",
+    "UpdateAdmitted",
+    "UpdateListed",
+    "UpdateReleased",
+    "UpdateReserved",
+];
+
 /// The stream whose last event determines whether the cluster is frozen.
 pub fn freeze_stream(cluster: &ClusterName) -> StreamName {
     StreamName(format!("frozenCluster-{cluster}"))

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::rules::{Mechanisms, POLICY_UPDATED, SETTINGS, StoredPolicies, mechanisms, read_object};
 use super::{Grantee, Need, Streams, acl, needs_of_features, needs_of_updates};
 use crate::app::failure::Failure;
-use crate::codec::access::{event_after, is_locked};
+use crate::codec::access::{event_after, is_full_lock, is_locked, with_lock};
 use crate::config::Config;
 use crate::domain::ids::{Revision, StreamName};
 use crate::ports::{EventLog, Expected};
@@ -105,7 +105,13 @@ async fn acl_changes(log: &dyn EventLog, user: &Grantee<'_>, needs: &[Need]) -> 
                 Entry::Vacant(entry) => entry.insert(Document::read(log, format!("$${name}")).await?),
             };
             // A lock names no user, who gets this permission as an operator.
-            if need.permission.is_locked() && is_locked(&document.fields.clone().into()) {
+            let stored = Value::from(document.fields.clone());
+            if need.permission.is_locked() && is_full_lock(&stored) {
+                continue;
+            }
+            if need.permission.is_locked() && is_locked(&stored) && user.is_operator() != Some(false) {
+                document.fields = with_lock(&stored).as_object().cloned().unwrap_or_default();
+                document.grants.push(need.clone());
                 continue;
             }
 

@@ -3,6 +3,7 @@
 
 mod acl;
 pub(crate) mod check;
+pub(crate) mod fixed_streams;
 pub(crate) mod grant;
 mod policy;
 pub(crate) mod restrict;

@@ -8,19 +8,21 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::rules::{POLICY_UPDATED, SETTINGS, StoredPolicies, mechanisms, read_object, read_policies};
-use super::{Grantee, INTERNAL_PREFIX, Need, Permission, Streams, acl, per_cluster};
+use super::{Grantee, INTERNAL_PREFIX, Need, Permission, Streams, acl, fixed_streams, per_cluster};
 use crate::app::Warn;
 use crate::app::admissions::{admissions, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::waiting_requests::{unassigned_requests, waiting_among};
-use crate::codec::access::{LOCKED_PERMISSIONS, Method, OPERATORS, Restriction, event_after};
+use crate::codec::access::{ADMINS_INIT, LOCKED_PERMISSIONS, Method, OPERATORS, Restriction, event_after};
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, INDEX_STREAM, StreamName, UPDATE_PREFIX, UpdateId};
+use crate::domain::ids::{
+    ACCESS_STREAM, CHECKPOINT_STREAM, ClusterName, INDEX_STREAM, StreamName, UPDATE_PREFIX, UpdateId,
+};
 use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
 use crate::store::checkpoint::Checkpoint;
 use crate::store::checkpoint::is_initialised;
-use crate::store::locks::{lock, lock_all, restriction, test_append};
+use crate::store::locks::{NarrowLock, lock_all, restriction, test_append};
 use crate::store::protection::{self, POLICIES, Protection, do_locks_work};
 use crate::store::streams::{self, aws_events_stream, freeze_stream, probe_stream};
 use crate::store::tracked::Tracked;
@@ -122,6 +124,15 @@ impl<'a> Restricting<'a> {
         lacking
     }
 
+    /// The streams of applications, to which they would lose their write access.
+    pub async fn foreign_streams(&self) -> Result<Vec<StreamName>, Failure> {
+        let adds_policies = self.method == Method::StreamPolicies && !self.new_clusters().is_empty();
+        if self.method != Method::StreamAcls && !adds_policies {
+            return Ok(Vec::new());
+        }
+        Ok(fixed_streams::of_applications(self.log, self.config).await?)
+    }
+
     /// Restricts only the index. An append then shows who is an operator.
     pub async fn restrict_the_index(&self) -> Result<(), Failure> {
         self.restrict(&[Streams::Named(INDEX_STREAM.into())]).await
@@ -180,7 +191,7 @@ impl<'a> Restricting<'a> {
         let uses_locks = self.method == Method::StreamAcls;
         self.restrict(&restricted_streams(self.config)).await?;
         if uses_locks {
-            lock_all(self.log, [streams::all(self.config.clusters.keys()), others].concat()).await?;
+            self.lock([streams::all(self.config.clusters.keys()), others].concat()).await?;
             self.lock_histories(usize::MAX).await?;
             if self.has_policies {
                 lock_test::disable(self.log).await?;
@@ -191,11 +202,12 @@ impl<'a> Restricting<'a> {
 
         for tracked in updates {
             if uses_locks {
-                lock(self.log, &tracked.update.stream()).await?;
+                self.lock(vec![tracked.update.stream()]).await?;
             }
             index::list(self.log, tracked.update, tracked.cluster()).await?;
         }
-        protection::record(self.log, self.method, &Vec::from_iter(self.config.clusters.keys().cloned())).await?;
+        let clusters = Vec::from_iter(self.config.clusters.keys().cloned());
+        protection::record(self.log, self.method, &clusters, fresh_id()).await?;
 
         // Until now, a worker may have admitted another update without a lock.
         if uses_locks {
@@ -206,6 +218,27 @@ impl<'a> Restricting<'a> {
             // After a conflict, a worker has made the offer.
             Ok(_) | Err(AppendError::Conflict { .. }) => Ok(()),
             Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Fails unless the restriction reads as a worker needs it. An acknowledged append does not prove that.
+    pub async fn read_back(&self) -> Result<(), Failure> {
+        if restricted_clusters(self.log, self.config, self.method).await?.len() == self.config.clusters.len() {
+            return Ok(());
+        }
+        let found = anyhow::anyhow!("write access is not restricted, because the record of that cannot be read back");
+        Err(Failure::other(found).with_remedy(format!(
+            "remove any $maxAge and $tb from the metadata of {ACCESS_STREAM} and {CHECKPOINT_STREAM}, and repeat this \
+             command"
+        )))
+    }
+
+    async fn lock(&self, streams: Vec<StreamName>) -> Result<(), Failure> {
+        match lock_all(self.log, streams, NarrowLock::Widen).await {
+            Err(error @ AppendError::Denied { .. }) => {
+                Err(Failure::other(error).with_remedy(format!("let an admin run {ADMINS_INIT}")))
+            }
+            result => Ok(result?),
         }
     }
 
@@ -227,7 +260,7 @@ impl<'a> Restricting<'a> {
 
         if self.method == Method::StreamAcls {
             let named = streams.iter().filter(|streams| matches!(streams, Streams::Named(_)));
-            lock_all(self.log, named.map(|named| named.prefix().into()).collect()).await?;
+            self.lock(named.map(|named| named.prefix().into()).collect()).await?;
         }
         Ok(())
     }
@@ -236,7 +269,7 @@ impl<'a> Restricting<'a> {
     async fn lock_histories(&self, latest: usize) -> Result<(), Failure> {
         for cluster in self.config.clusters.keys() {
             let admitted = admissions(self.log, cluster).await?.ever;
-            lock_all(self.log, admitted.iter().rev().take(latest).map(|update| update.stream()).collect()).await?;
+            self.lock(admitted.iter().rev().take(latest).map(|update| update.stream()).collect()).await?;
         }
         Ok(())
     }
@@ -246,7 +279,7 @@ impl<'a> Restricting<'a> {
         for cluster in self.config.clusters.keys() {
             let Some(active) = recent_admissions(self.log, cluster, 1).await?.active else { continue };
             if let Some(holder) = &Tracked::read_if_any(self.log, clock, active).await?.state().holder {
-                lock(self.log, &holder.worker.stream()).await?;
+                self.lock(vec![holder.worker.stream()]).await?;
             }
         }
         Ok(())

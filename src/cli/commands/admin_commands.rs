@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 use self::store_user::{Scope, StoreUser, connect};
+use crate::app::access::fixed_streams::refuse_if_hard_deleted;
 use crate::app::access::restrict::{Restricting, is_admin};
 use crate::app::failure::Failure;
 use crate::app::first_write::{candidates, to_store};
@@ -75,6 +76,7 @@ pub(crate) async fn init(
 ) -> Result<Exit, Failure> {
     let log = connect(config, args.credentials_file.as_deref())?;
     let result = async {
+        refuse_if_hard_deleted(&log, config).await?;
         check_first_write(args.dry_run, &log, config, keyboard).await?;
         initialise(args, &log, config, clock).await
     };
@@ -99,7 +101,8 @@ pub(crate) async fn init(
 /// Grants the worker's user its permissions, restricts write access, and sets the checkpoint.
 async fn initialise(args: &InitArgs, log: &EventStoreLog, config: &Config, clock: &dyn Clock) -> Result<Exit, Failure> {
     let has_users = log.has_users().await;
-    let restricting = if has_users && is_admin(log).await? {
+    let is_admin = has_users && is_admin(log).await?;
+    let restricting = if is_admin {
         Some(plan_as_admin(args, log, config).await?)
     } else {
         if let Some(name) = &args.worker_user {
@@ -117,9 +120,14 @@ async fn initialise(args: &InitArgs, log: &EventStoreLog, config: &Config, clock
         return Ok(exit);
     };
 
+    restrict::check_foreign_streams(&restricting, is_admin).await?;
+
     // The checkpoint comes last, because it confirms the record of the restriction.
     let updates = restrict::execute(&restricting, args.dry_run, config, clock).await?;
     let exit = init::execute(args, log, clock).await?;
+    if !args.dry_run {
+        restricting.read_back().await?;
+    }
     restrict::report(&restricting, &updates, args.dry_run, config, clock)?;
     Ok(exit)
 }

@@ -1,17 +1,19 @@
 //! `init`: initialises an event store by writing the checkpoint after which workers process requests.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
 
 use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
 use crate::cli::output::print::{note, note_screen, print_screen};
 use crate::domain::ids::{UPDATE_PREFIX, UpdateId};
 use crate::domain::words::count;
 use crate::exit::Exit;
-use crate::ports::{AppendError, Clock, EventLog, ReadError, StoredEvent};
-use crate::store::checkpoint;
+use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::store::tracked::Tracked;
+use crate::store::{checkpoint, index};
 use crate::views::screen::Screen;
 
 /// The default number of recent events that are searched for unprocessed requests.
@@ -89,7 +91,7 @@ async fn set_checkpoint(dry_run: bool, log: &dyn EventLog) -> Result<bool, Failu
     if dry_run {
         return Ok(!checkpoint::is_initialised(log).await?);
     }
-    checkpoint::initialise(log).await.map_err(|error| Failure::from(error).during("setting the checkpoint"))
+    checkpoint::initialise(log, fresh_id()).await.map_err(|error| Failure::from(error).during("setting the checkpoint"))
 }
 
 /// Limits the checkpoint's stream, and lists the requests that precede a checkpoint that `is_new`.
@@ -143,10 +145,8 @@ async fn list_unprocessed(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<(), Failure> {
-    let (events, searched) = match log.read_back(&[UPDATE_PREFIX], look_back, look_back).await {
+    let (updates, searched) = match recent_updates(log, look_back).await {
         Ok(found) => found,
-        // Only admins may read `$all`.
-        Err(ReadError::Denied { .. }) => return Ok(()),
         Err(error) => {
             note(&format!(
                 "cannot list unprocessed requests: {error}; resubmit any that you still want with `esdb-rollout start`"
@@ -156,7 +156,7 @@ async fn list_unprocessed(
     };
 
     let mut rows = Vec::new();
-    for update in distinct_updates(&events) {
+    for update in updates {
         match Tracked::read_if_any(log, clock, update).await {
             Ok(tracked) if is_unprocessed(&tracked) => rows.push(request_row(&tracked, clock)),
             Ok(_) => {}
@@ -176,15 +176,23 @@ async fn list_unprocessed(
     Ok(())
 }
 
-/// The updates that the events belong to, in the order of their first appearance.
-fn distinct_updates(events: &[StoredEvent]) -> Vec<UpdateId> {
-    let mut updates = Vec::new();
-    for update in events.iter().filter_map(|event| UpdateId::from_stream(&event.stream)) {
-        if !updates.contains(&update) {
-            updates.push(update);
+/// The updates of the latest events, newest first, and how many events were searched.
+async fn recent_updates(log: &dyn EventLog, look_back: usize) -> Result<(Vec<UpdateId>, usize), ReadError> {
+    let (mut updates, searched) = match log.read_back(&[UPDATE_PREFIX], look_back, look_back).await {
+        Ok((events, searched)) => {
+            (Vec::from_iter(events.iter().filter_map(|event| UpdateId::from_stream(&event.stream))), searched)
         }
-    }
-    updates
+        // Only admins may read `$all`. The index has the requests that a deleted checkpoint held.
+        Err(ReadError::Denied { .. }) => {
+            let entries = index::read_latest(log, look_back as u64).await?.entries;
+            (Vec::from_iter(entries.iter().rev().map(|entry| entry.update)), entries.len())
+        }
+        Err(error) => return Err(error),
+    };
+
+    let mut seen = BTreeSet::new();
+    updates.retain(|update| seen.insert(*update));
+    Ok((updates, searched))
 }
 
 fn is_unprocessed(tracked: &Tracked) -> bool {

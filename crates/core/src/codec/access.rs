@@ -23,6 +23,9 @@ pub const OPERATORS: [&str; 3] = [ADMINS, "$ops", GROUP];
 /// The permissions that no other user has: write, delete, and write metadata.
 pub const LOCKED_PERMISSIONS: [&str; 3] = ["$w", "$d", "$mw"];
 
+/// The command with which an admin restricts write access.
+pub const ADMINS_INIT: &str = "`esdb-rollout init --credentials-file ADMIN.cred`";
+
 const RESTRICTED: &str = "AccessRestricted";
 const LISTED: &str = "UpdateListed";
 /// The event type of an offer. Earlier releases also wrote it to the index, before the request.
@@ -96,22 +99,34 @@ fn is_valid_permission(permission: &str, roles: &Value) -> bool {
     ["$r", "$w", "$d", "$mr", "$mw"].contains(&permission) && are_names
 }
 
-/// A lock in its current form. Earlier releases let all operators delete.
-fn in_current_form(metadata: &Value) -> Value {
-    let mut metadata = metadata.clone();
-    if metadata["$acl"]["$d"] == json!(OPERATORS) {
-        metadata["$acl"]["$d"] = json!([ADMINS]);
+/// The roles to which a stream's ACL gives a permission, or `None` if it leaves that to the default ACL.
+fn roles<'a>(metadata: &'a Value, permission: &str) -> Option<BTreeSet<&'a str>> {
+    match &metadata["$acl"][permission] {
+        Value::Array(roles) => roles.iter().map(Value::as_str).collect(),
+        role => Some([role.as_str()?].into()),
     }
-    metadata
 }
 
+/// Whether only operators can change the stream. The lock may be narrower than ours, and exclude some of them.
 pub fn is_locked(metadata: &Value) -> bool {
-    with_lock(metadata) == in_current_form(metadata)
+    let (Some(fields), Some(acl)) = (metadata.as_object(), metadata["$acl"].as_object()) else { return false };
+    let is_valid = fields.iter().all(|(key, value)| is_valid_field(key, value))
+        && acl.iter().all(|(permission, roles)| is_valid_permission(permission, roles));
+
+    let operators = BTreeSet::from(OPERATORS);
+    let is_restricted = |permission| roles(metadata, permission).is_some_and(|roles| roles.is_subset(&operators));
+    is_valid && LOCKED_PERMISSIONS.into_iter().all(is_restricted)
 }
 
-/// Whether the metadata is a lock and nothing else.
+/// Whether the metadata has a lock under which every operator can write the stream and its metadata.
+pub fn is_full_lock(metadata: &Value) -> bool {
+    let operators = Some(BTreeSet::from(OPERATORS));
+    is_locked(metadata) && roles(metadata, "$w") == operators && roles(metadata, "$mw") == operators
+}
+
+/// Whether the metadata is a full lock and nothing else.
 pub fn is_bare_lock(metadata: &Value) -> bool {
-    with_lock(&Value::Null) == in_current_form(metadata)
+    is_full_lock(metadata) && with_lock(metadata) == with_lock(&Value::Null)
 }
 
 /// An entry of the index.
@@ -150,6 +165,12 @@ pub fn decode_offer(stored: &StoredEvent) -> Option<UpdateId> {
 pub fn event_after(stream: &StreamName, last: Option<Revision>, event_type: &str, data: Value) -> NewEvent {
     let id = Uuid::new_v5(&NAMESPACE, format!("{stream} {last:?} {data}").as_bytes());
     NewEvent { id, event_type: event_type.to_owned(), data, metadata: Value::Null }
+}
+
+/// Gives an event an ID that none has had, and that does not reveal the `random` one. After a soft delete, the server
+/// acknowledges the ID of the hidden first event, and stores nothing.
+pub fn with_random_id(event: NewEvent, random: Uuid) -> NewEvent {
+    NewEvent { id: Uuid::new_v5(&random, event.id.as_bytes()), ..event }
 }
 
 /// Why an unlisted request never runs.
@@ -191,7 +212,7 @@ impl Opening {
         let fix = match self {
             Self::NoUsers => "use an event store with TLS and users",
             Self::History => "restrict it once: `esdb-rollout init`",
-            Self::NoLocks => "let an admin restrict it once: `esdb-rollout init --credentials-file ADMIN.cred`",
+            Self::NoLocks => &format!("let an admin restrict it once: {ADMINS_INIT}"),
         };
         format!("{fix}; or accept that with `allow_open_store = true` under [clusters.{cluster}]")
     }

@@ -14,7 +14,7 @@ use crate::domain::ids::{ADMISSION_PREFIX, Revision, StreamName};
 pub fn counts_as_absent(stream: &StreamName, metadata: &Value, last: Revision) -> Result<bool, AppendError> {
     let key = if metadata["$tb"].as_u64().is_some_and(|first| first > last.0) {
         "$tb"
-    } else if metadata["$maxAge"].is_u64() {
+    } else if metadata["$maxAge"].as_u64().is_some_and(|seconds| seconds > 0) {
         "$maxAge"
     } else {
         return Ok(false);

@@ -135,7 +135,7 @@ impl CheckpointWriter {
     }
 
     async fn append(&mut self, stored: &Checkpoint, record: &CheckpointMoved) -> bool {
-        let result = stored.replace(&*self.worker.log, record).await;
+        let result = stored.replace(&*self.worker.log, record, (self.worker.random_id)()).await;
         let now = Instant::now();
         let Err(error) = result else {
             self.has_own_events &= record.position() == self.stored_position;
@@ -152,6 +152,7 @@ impl CheckpointWriter {
             AppendError::Denied { .. } | AppendError::Refused { .. }
                 if !self.denials.is_running(self.worker.clock.now()) =>
             {
+                tracing::warn!(%error, "cannot write the checkpoint; run `esdb-rollout doctor`");
                 now + DENIED_RETRY_DELAY
             }
             _ => now + CHECKPOINT_INTERVAL,

@@ -7,16 +7,20 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout_core::codec::access::{Method, Opening, event_after, is_locked, with_lock};
 use esdb_rollout_core::codec::encode_command;
-use esdb_rollout_core::domain::ids::{ACCESS_STREAM, INDEX_STREAM, Revision, StreamName, UpdateId};
+use esdb_rollout_core::domain::ids::{
+    ACCESS_STREAM, CHECKPOINT_STREAM, INDEX_STREAM, NEXT_STREAM, Revision, StreamName, UpdateId,
+};
 use esdb_rollout_core::event::{CancelRequested, UpdateRequested};
 use esdb_rollout_core::ports::{AppendError, Expected, NewEvent};
+use esdb_rollout_rig::logs::LoggedErrors;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::users::{APPLICATION, OPERATOR};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Write;
+use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_store::checkpoint::{self, Checkpoint};
 use esdb_rollout_store::heartbeats::standing_workers;
-use esdb_rollout_store::locks::{append_after_last, has_lock, lock, restriction};
+use esdb_rollout_store::locks::{NarrowLock, append_after_last, has_lock, lock, restriction, test_append};
 use esdb_rollout_store::offer::offered;
 use esdb_rollout_store::protection::{Protection, StoreTerms, protect};
 use esdb_rollout_store::requests::{is_trusted, submit};
@@ -157,7 +161,7 @@ async fn a_first_write_trusts_nothing_that_another_user_wrote_before_the_locks()
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_open_event_store_admits_an_update_only_with_the_key_and_finishes_it_without() {
     let (rig, _) = unused().await;
-    checkpoint::initialise(&*rig.log).await.unwrap();
+    checkpoint::initialise(&*rig.log, Uuid::max()).await.unwrap();
     let with_key = |worker: Worker| {
         let mut clusters = (*worker.clusters).clone();
         clusters.values_mut().for_each(|cluster| cluster.allows_open_store = true);
@@ -337,19 +341,56 @@ async fn a_running_worker_locks_its_heartbeats_after_a_restriction_unless_it_is_
     for (groups, is_operator) in [(OPERATOR, true), (APPLICATION, false)] {
         let plain = Rig::new(quick_world(3));
         let rig = plain.as_user(OPERATOR);
-        checkpoint::initialise(&*rig.log).await.unwrap();
+        checkpoint::initialise(&*rig.log, Uuid::max()).await.unwrap();
         let (worker, _stop) = plain.as_user(groups).spawn(0);
         let heartbeats = StreamName::from("updateWorker-w1");
         sleep(2 * MINUTE).await;
         assert_eq!(has_lock(&*rig.log, &heartbeats).await, Ok(false));
 
         // Another cluster's `init`.
-        lock(&*rig.log, &index::stream()).await.unwrap();
+        lock(&*rig.log, &index::stream(), NarrowLock::Keep).await.unwrap();
         let record = json!({ "method": "streamAcls", "clusters": ["staging"] });
         write(&rig, &ACCESS_STREAM.into(), "AccessRestricted", record).await;
         sleep(3 * MINUTE).await;
         assert_eq!(has_lock(&*rig.log, &heartbeats).await, Ok(is_operator));
         assert!(!worker.is_finished());
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_recreates_the_checkpoint_and_the_offer_only_with_their_locks_and_continues_its_update() {
+    for may_lock in [true, false] {
+        let (rig, application) = unused().await;
+        let admin = Rig { log: SimPorts::new(rig.world.clone(), 1).event_log(), ..rig.share() };
+        let logged = LoggedErrors::capture_with_warnings();
+        assert_eq!(first_write(&rig, "prod").await, Ok(None));
+        let (worker, _stop) = rig.spawn(0);
+        make_request(&rig, request("m6i.xlarge")).await.unwrap();
+        rig.until("InstanceStopped", 1).await;
+
+        if !may_lock {
+            let settings = json!({ "$userStreamAcl": { "$mw": "$admins" } });
+            write(&admin, &"$settings".into(), "update-default-acl", settings).await;
+        }
+        for stream in [CHECKPOINT_STREAM, NEXT_STREAM] {
+            rig.delete(stream, Write::Delete).await;
+        }
+        rig.until_end(60 * MINUTE).await.assert_completed();
+        sleep(3 * MINUTE).await;
+
+        for stream in [CHECKPOINT_STREAM, NEXT_STREAM].map(StreamName::from) {
+            assert_eq!(rig.log.read_last(&stream).await.unwrap().is_some(), may_lock, "{stream}");
+            assert_eq!(
+                matches!(test_append(&*application.log, &stream).await, Err(AppendError::Denied { .. })),
+                may_lock,
+                "{stream}"
+            );
+            let denial = format!("denied the append to $${stream}");
+            assert_eq!(logged.text().contains(&denial), !may_lock, "{}", logged.text());
+        }
+        assert!(!worker.is_finished());
+        worker.abort();
+        rig.world.stop();
     }
 }
 

@@ -48,7 +48,7 @@ async fn resize(rig: &Rig, name: &str, number: u128, waiver: Option<CheckWaived>
 async fn resized() -> Rig {
     let rig = Rig::new(quick_world(3));
     rig.world.until(|w| w.leader()).await;
-    checkpoint::initialise(&*rig.log).await.unwrap();
+    checkpoint::initialise(&*rig.log, rig.update.0).await.unwrap();
     resize(&rig, "prod", 1, None).await.assert_completed();
     rig
 }
@@ -165,7 +165,7 @@ async fn an_old_name_of_a_restricted_store_is_found_without_reading_the_whole_in
     let checkpoint = checkpoint::Checkpoint::read(&*rig.log).await.unwrap();
     let mut record = checkpoint.record.clone().unwrap();
     record.next_entry = Some(index::end(&*rig.log).await.unwrap());
-    checkpoint.replace(&*rig.log, &record).await.unwrap();
+    checkpoint.replace(&*rig.log, &record, rig.update.0).await.unwrap();
 
     let reads = Arc::new(Reads::default());
     assert_eq!(refusals(&tapped(&rig, reads.clone())).await[0].code, "otherName");

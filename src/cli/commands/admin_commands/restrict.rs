@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use super::store_user::StoreUser;
 use crate::app::access::check;
+use crate::app::access::fixed_streams::SEPARATE_STORE;
 use crate::app::access::restrict::Restricting;
 use crate::app::failure::Failure;
 use crate::cli::commands::init::request_row;
 use crate::cli::output::advice::Denial;
 use crate::cli::output::print::{note, print, print_screen};
-use crate::codec::access::{GROUP, Method};
+use crate::codec::access::{ADMINS_INIT, GROUP, Method};
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, INDEX_STREAM, NEXT_STREAM};
+use crate::domain::ids::{ClusterName, INDEX_STREAM, NEXT_STREAM, StreamName};
 use crate::ports::{AppendError, Clock};
 use crate::store::locks::test_append;
 use crate::store::tracked::Tracked;
@@ -67,6 +68,24 @@ async fn test_membership(restricting: &Restricting<'_>, user: &StoreUser<'_>, dr
         Err(AppendError::Denied { .. }) => Err(user.no_operator()),
         Err(error) => Err(Failure::from(error).during(format!("testing whether user {name} is an operator"))),
     }
+}
+
+/// Leaves it to an admin to take a stream from an application.
+pub(super) async fn check_foreign_streams(restricting: &Restricting<'_>, is_admin: bool) -> Result<(), Failure> {
+    let streams = restricting.foreign_streams().await?;
+    if streams.is_empty() {
+        return Ok(());
+    }
+
+    let names = Vec::from_iter(streams.iter().map(StreamName::as_str)).join(", ");
+    let found = format!("another program has written to {names}, and the restriction denies it further writes");
+    if is_admin {
+        note(&format!("warning: {found}. If it needs them, restore its access, and {SEPARATE_STORE}."));
+        return Ok(());
+    }
+    Err(Failure::refused(format!("write access was not restricted, because {found}")).with_remedy(format!(
+        "{SEPARATE_STORE}; or if no application needs that access, let an admin run {ADMINS_INIT}"
+    )))
 }
 
 /// Restricts write access, and returns the earlier requests that stay valid.
