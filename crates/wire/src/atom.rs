@@ -127,7 +127,7 @@ impl RequestContext {
     }
 
     fn scheme(&self) -> &'static str {
-        if self.node.security.is_some() { "https" } else { "http" }
+        if self.node.uses_tls() { "https" } else { "http" }
     }
 
     /// Returns the base URL, `http://host:port`, as the client specified it.

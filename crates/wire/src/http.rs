@@ -185,7 +185,7 @@ impl Member {
         let client_port = if is_24_10_or_later { 0 } else { CLIENT_TCP_PORT };
 
         // Each port is advertised as either plain or secure, and the other field is 0.
-        let plain_and_secure = |port: u16| if node.security.is_some() { (0, port) } else { (port, 0) };
+        let plain_and_secure = |port: u16| if node.uses_tls() { (0, port) } else { (port, 0) };
         let (internal_tcp_port, internal_secure_tcp_port) = plain_and_secure(entry.replication.port);
         let (external_tcp_port, external_secure_tcp_port) = plain_and_secure(client_port);
 

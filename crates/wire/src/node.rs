@@ -10,6 +10,7 @@ use tonic::metadata::MetadataMap;
 
 use super::accounts::Accounts;
 use super::security::Security;
+use super::tls::Certificates;
 use esdb_rollout_sim::model::NodeIx;
 #[cfg(feature = "projections")]
 use esdb_rollout_sim::projections::Catalog;
@@ -34,7 +35,15 @@ pub(super) struct Node {
 impl Node {
     /// Returns the TLS acceptor for a process that starts now, using the node's latest certificate.
     pub(super) fn tls(&self) -> io::Result<Option<TlsAcceptor>> {
-        self.security.as_ref().map(|s| s.certificates.acceptor(self.n)).transpose()
+        self.certificates().map(|certificates| certificates.acceptor(self.n)).transpose()
+    }
+
+    pub(super) fn uses_tls(&self) -> bool {
+        self.certificates().is_some()
+    }
+
+    fn certificates(&self) -> Option<&Certificates> {
+        self.security.as_ref()?.certificates.as_ref()
     }
 
     pub(super) fn generation(&self) -> u64 {

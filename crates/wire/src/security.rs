@@ -8,7 +8,8 @@ use esdb_rollout_sim::world::User;
 /// The security configuration of a cluster.
 #[derive(Clone, Debug)]
 pub struct Security {
-    pub(super) certificates: Certificates,
+    /// `None` if the nodes do not use TLS.
+    pub(super) certificates: Option<Certificates>,
     pub(super) users: Vec<Arc<User>>,
     pub(super) hardening: Hardening,
     pub(super) policies_by_default: bool,
@@ -29,12 +30,22 @@ impl Security {
     /// Creates a configuration with one certificate per node and these initial users.
     pub fn new(certificates: Certificates, users: Vec<User>) -> Security {
         let users = users.into_iter().map(Arc::new).collect();
-        Security { certificates, users, hardening: Hardening::default(), policies_by_default: false }
+        Security {
+            certificates: Some(certificates),
+            users,
+            hardening: Hardening::default(),
+            policies_by_default: false,
+        }
     }
 
     /// Sets the hardening options.
     pub fn hardened(self, hardening: Hardening) -> Security {
         Security { hardening, ..self }
+    }
+
+    /// Keeps users and ACLs over plain HTTP (`DisableTls`, since 26.2).
+    pub fn without_tls(self) -> Security {
+        Security { certificates: None, ..self }
     }
 
     /// Uses stream policies unless an event selects ACLs (`Authorization:DefaultPolicyType` is `streampolicy`).
