@@ -29,6 +29,8 @@ pub(crate) async fn refusal_if_denied(
 
     let poll = polls.for_status(&latest, &reader).await;
     let mut lines = vec![format!("nothing was changed: {}", read_only_login().message)];
-    lines.extend(reader.status(&latest, poll.as_ref(), clock).step_lines());
+    let status = reader.status(&latest, poll.as_ref(), clock);
+    lines.extend(status.step_lines());
+    lines.extend(status.start_if_killed);
     Some(Failure::refused(lines.join("\n")))
 }

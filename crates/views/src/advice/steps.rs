@@ -355,8 +355,22 @@ impl<'a> Situation<'a> {
 
     /// The start of the stopped node, for a reader who cannot get the update a process.
     pub(crate) fn start_without_a_process(self) -> Option<Step> {
+        if self.lacks_a_process() { self.manual_start() } else { None }
+    }
+
+    /// The same as a line, while the update's process may be dead, which shows only once its lease has expired.
+    pub(crate) fn start_if_killed(self) -> Option<String> {
+        if self.lacks_a_process() {
+            return None;
+        }
+        let command = self.manual_start()?.command?;
+        let node = self.node_out()?.node;
+        Some(plain(&format!("If nothing runs the update, and no operator is available, start {node}: {command}")))
+    }
+
+    fn manual_start(self) -> Option<Step> {
         let Self { state, heard, .. } = self;
-        if state.end.is_some() || !self.lacks_a_process() || heard.is_of_another_cluster(state) {
+        if state.end.is_some() || heard.is_of_another_cluster(state) {
             return None;
         }
 

@@ -74,6 +74,9 @@ pub struct UpdateStatus {
     pub(crate) is_read_only: bool,
     #[serde(skip)]
     pub(crate) if_killed: Option<String>,
+    /// The last resort of a login that has tried to take the update over, and may not write.
+    #[serde(skip)]
+    pub start_if_killed: Option<String>,
     #[serde(skip)]
     pub(crate) problem: Option<Notice>,
     /// Whether it is at a gate that the request asked for, and no external change has paused it.
@@ -151,6 +154,7 @@ impl UpdateStatus {
             steps_of_another: None,
             only_needs_apply: situation.only_needs_apply(),
             if_killed: situation.if_killed(&status.steps),
+            start_if_killed: situation.start_if_killed(),
             is_at_a_requested_gate: state.requested_approval().is_some() && !is_paused_externally,
             short: ShortFacts::of(progress.update, history),
             progress,
