@@ -67,10 +67,11 @@ pub(crate) async fn build_plan(
     let name = &request.cluster;
     let spec = commands.resolve(&request.spec, name);
     let accepted: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
-    let (preview, freeze, protection, extra_refusal) = tokio::join!(
+    let (preview, freeze, protection, terms, extra_refusal) = tokio::join!(
         preview(cluster, neighbours, log, clock, &spec, request, &accepted),
         frozen(log, name, clock.wall()),
         Protection::read(log, name),
+        cluster.store_terms(),
         extra_check
     );
     let now = clock.wall();
@@ -97,7 +98,7 @@ pub(crate) async fn build_plan(
     }
     refused.extend(waivers.iter().filter_map(waiver_refusal));
     match protection {
-        Ok(protection) => refused.extend(protection.refusal(name, cluster.store_terms())),
+        Ok(protection) => refused.extend(protection.refusal(name, terms)),
         // The request repeats this check before it writes.
         Err(error) => tracing::debug!(%error, "cannot check whether write access is restricted"),
     }

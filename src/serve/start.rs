@@ -192,11 +192,14 @@ pub(super) async fn append(
     cluster: &ClusterName,
     mut events: Vec<NewEvent>,
 ) -> Result<Response, ApiProblem> {
+    let mut terms = server.config.store_terms(cluster);
     if let Some(handle) = server.handles.get(cluster) {
-        record_members(&mut events, &gossiped_members(&*handle.admin, &handle.seeds).await);
+        let (members, reported) = tokio::join!(gossiped_members(&*handle.admin, &handle.seeds), handle.store_terms());
+        record_members(&mut events, &members);
+        terms.cluster_has_users |= reported.cluster_has_users;
     }
 
-    require_protection(&*server.log, cluster, server.config.store_terms(cluster)).await?;
+    require_protection(&*server.log, cluster, terms).await?;
     match requests::submit(&caller.log(&*server.log), update, cluster, &events).await {
         Ok(()) => respond(server, update, RESPONSE_TIMEOUT).await,
         Err(AppendError::Conflict { .. }) => Err(id_in_use(update)),

@@ -484,3 +484,19 @@ async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent_unless_it
     let refused = store.log.append(&admissions, Expected::NoStream, vec![event(7)]).await;
     assert!(matches!(&refused, Err(AppendError::Refused { found, .. }) if found.contains("$maxAge")), "{refused:?}");
 }
+
+#[tokio::test]
+async fn a_store_with_a_login_counts_as_having_users_until_info_responds() {
+    // This host accepts connections, and never responds.
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = silent.local_addr().unwrap();
+    let connection = format!("esdb://ops:secret@{address}?tls=false");
+    let log = EventStoreLog::new(StoreConfig { connection, ..StoreConfig::default() }).unwrap();
+    assert!(log.has_users().await && log.assumes_users());
+    assert_eq!(timeout(Duration::from_secs(2), log.has_users()).await, Ok(true), "only the first caller waits");
+
+    let info = async || r#"{ "authentication": { "type": "insecure" } }"#;
+    tokio::spawn(axum::serve(silent, axum::Router::new().route("/info", axum::routing::get(info))).into_future());
+    timeout(Duration::from_secs(20), async { while log.has_users().await {} }).await.expect("it asks again");
+    assert!(!log.assumes_users());
+}

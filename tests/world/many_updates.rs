@@ -96,7 +96,7 @@ async fn audit_trail(rig: &Rig) -> (usize, usize) {
 async fn a_thousand_updates_cost_at_most_twice_the_reads_of_twenty() {
     capture_output();
     let rig = Rig::new(quick_world(90)).as_user(OPERATOR);
-    let terms = rig.worker(0).clusters[&"prod".into()].store_terms();
+    let terms = rig.worker(0).clusters[&"prod".into()].store_terms().await;
     assert_eq!(protect(&*rig.log, &"prod".into(), terms, UpdateId(Uuid::max())).await, Ok(None));
     make_request(&rig, rig.update).await;
     let (worker, _stop) = rig.spawn(0);

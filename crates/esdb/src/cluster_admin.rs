@@ -65,6 +65,13 @@ impl ClusterAdmin for HttpAdmin {
         }
     }
 
+    async fn has_users(&self, node: &Address) -> Result<bool, NodeError> {
+        // The route is anonymous, and a node that cannot verify credentials would respond with 401 or 503.
+        let body = self.get(node, "/info", None).await?;
+        let info: serde_json::Value = serde_json::from_slice(&body).map_err(|e| unreadable(node, "GET /info", e))?;
+        Ok(info["authentication"]["type"] != "insecure")
+    }
+
     async fn live(&self, node: &Address) -> Result<bool, NodeError> {
         let (status, _) = self.send(node, Method::GET, "/health/live", None).await?;
         match status {

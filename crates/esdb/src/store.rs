@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use futures::future::{BoxFuture, Shared, WeakShared, select_ok};
 use serde_json::Value;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use uuid::Uuid;
 
 use super::config::ClientConfigError;
@@ -29,8 +30,8 @@ use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::origin::Origin;
 use esdb_rollout_core::ports::{
-    AppendError, Appended, ClusterAdmin, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom,
-    StoreProbe, StoredEvent, counts_as_absent,
+    AppendError, Appended, ClusterAdmin, EventLog, Expected, Feed, LocalRead, NewEvent, NodeError, Position, ReadError,
+    StartFrom, StoreProbe, StoredEvent, counts_as_absent,
 };
 
 /// The timeout for one call, including retries. It outlasts an election (0.2 to 2.6 s) or a reconnect (0.1 to 1 s), and
@@ -60,6 +61,12 @@ const PAGE: usize = 500;
 const PAGE_BYTES: usize = 8 << 20;
 const PAGE_TIME: Duration = Duration::from_millis(1000);
 
+/// The time limit for learning from `/info` whether the event store has users.
+const INFO_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a caller waits for that once it has failed, so that a route which hangs holds up no command.
+const INFO_RETRY_WAIT: Duration = Duration::from_millis(250);
+
 /// The event store, backed by EventStoreDB.
 ///
 /// Reads and appends require the leader. Failed appends are retried with identical content until the call times out.
@@ -86,6 +93,7 @@ impl EventStoreLog {
                 target,
                 diagnosis: Mutex::default(),
                 has_users: OnceCell::new(),
+                has_info_failed: AtomicBool::new(false),
                 log_denial: Mutex::default(),
             }),
             origin: None,
@@ -139,6 +147,7 @@ struct LeaderCalls {
     node_reader: NodeReader,
     diagnosis: Mutex<Option<WeakShared<Diagnosis>>>,
     has_users: OnceCell<bool>,
+    has_info_failed: AtomicBool,
     /// The last denial of `$all`, and its time.
     log_denial: Mutex<Option<(Instant, ReadError)>>,
 }
@@ -156,6 +165,18 @@ struct CallFailure {
 impl LeaderCalls {
     fn credentials(&self) -> Option<eventstore::Credentials> {
         self.target.credentials.as_ref().map(to_crate)
+    }
+
+    /// Stores the first host's answer, unless there is one already.
+    async fn ask_for_users(self: Arc<Self>) {
+        let nodes = self.clients.seeds().nodes();
+        let ask = || async {
+            let (has_users, _) = select_ok(self.target.hosts.iter().map(|host| nodes.has_users(host))).await?;
+            Ok::<_, NodeError>(has_users)
+        };
+        if let Err(error) = self.has_users.get_or_try_init(ask).await {
+            tracing::debug!(%error, "cannot check whether the event store has users");
+        }
     }
 
     /// Retries until an attempt succeeds or is refused, or `deadline` is too close for another.
@@ -656,14 +677,25 @@ impl EventLog for EventStoreLog {
     }
 
     async fn has_users(&self) -> bool {
-        let LeaderCalls { target, clients, has_users, .. } = &*self.calls;
+        let LeaderCalls { target, has_users, has_info_failed, .. } = &*self.calls;
+        if let Some(known) = has_users.get() {
+            return *known;
+        }
         // A server with users denies a client without any.
         if !target.tls && target.credentials.is_none() {
             return false;
         }
 
-        let asking = || async { users::has_users(clients.seeds().nodes(), &target.hosts).await.ok_or(()) };
-        has_users.get_or_try_init(asking).await.copied().unwrap_or(target.tls)
+        let wait = if has_info_failed.load(Ordering::Relaxed) { INFO_RETRY_WAIT } else { INFO_TIMEOUT };
+        let asking = tokio::spawn(timeout(INFO_TIMEOUT, self.calls.clone().ask_for_users()));
+        _ = timeout(wait, asking).await;
+        has_info_failed.store(!has_users.initialized(), Ordering::Relaxed);
+        has_users.get().copied().unwrap_or(true)
+    }
+
+    fn assumes_users(&self) -> bool {
+        let LeaderCalls { target, has_users, .. } = &*self.calls;
+        !target.tls && target.credentials.is_some() && !has_users.initialized()
     }
 
     async fn has_user(&self, name: &str) -> Option<bool> {

@@ -76,13 +76,6 @@ pub(super) async fn supports_policies(nodes: &HttpAdmin, hosts: &[Address]) -> b
     version.is_none() || version >= ServerVersion::parse("24.10")
 }
 
-/// False if the server runs in insecure mode, in which it ignores ACLs. `None` if no node responds.
-pub(super) async fn has_users(nodes: &HttpAdmin, hosts: &[Address]) -> Option<bool> {
-    let body = first_response(nodes, hosts, "/info").await?;
-    let info: serde_json::Value = serde_json::from_slice(&body).ok()?;
-    Some(info["authentication"]["type"] != "insecure")
-}
-
 /// Whether the event store rejects the client's user name or password. A node that is starting rejects every user, so
 /// one node that accepts them is enough.
 pub(super) async fn rejects_credentials(nodes: &HttpAdmin, hosts: &[Address]) -> bool {

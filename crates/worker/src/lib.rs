@@ -73,7 +73,9 @@ pub use shared_instances::{Neighbours, neighbours};
 pub use store::freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, frozen};
 pub use store::queue::{FailuresReviewed, Limits, Queue, REVIEWED, WhyQueued};
 pub use supersede::{rollback_dropped, superseding_update};
-pub use survey::{first_gossip, instance_at, read_membership, survey_members, survey_with_stale_entries};
+pub use survey::{
+    cluster_has_users, first_gossip, instance_at, read_membership, survey_members, survey_with_stale_entries,
+};
 
 /// The configuration and clients of one managed cluster.
 #[derive(Clone)]
@@ -95,8 +97,11 @@ pub struct ClusterHandle {
 }
 
 impl ClusterHandle {
-    pub fn store_terms(&self) -> StoreTerms {
-        StoreTerms { cluster_has_users: self.admin.uses_tls(), allows_open_store: self.allows_open_store }
+    pub async fn store_terms(&self) -> StoreTerms {
+        StoreTerms {
+            cluster_has_users: cluster_has_users(&*self.admin, &self.seeds).await,
+            allows_open_store: self.allows_open_store,
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::app::access::grant::{Change, changes};
 use crate::app::access::{Grantee, Need, check, describe};
 use crate::app::failure::Failure;
-use crate::cli::output::advice::{Denial, grant_command};
+use crate::cli::output::advice::{ADMITTED_GROUP, Denial, grant_command};
 use crate::cli::output::print::{note, print};
 use crate::config::Config;
 use crate::ports::EventLog;
@@ -117,7 +117,7 @@ impl Grant<'_> {
         };
         Err(Failure::refused(format!(
             "{}. Nothing was changed.{doubt}\nThe default ACL also governs the streams of applications, so `init` \
-             never changes it. Add the user to a group that it admits, or use a separate event store. Otherwise run this \
+             never changes it. Add the user to {ADMITTED_GROUP}, or use a separate event store. Otherwise run this \
              command first, which gives the user access to every stream without its own ACL: {}",
             denial.cause(),
             grant_command(self.user.name, config)

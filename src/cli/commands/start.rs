@@ -11,6 +11,7 @@ use crate::app::bookings::{booking_lines, refuse_if_booked};
 use crate::app::failure::Failure;
 use crate::app::missing_worker::missing_worker;
 use crate::app::names::fresh_id;
+use crate::app::poll::store_terms;
 use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::supersede::{is_planned_later, lasting_refusals};
@@ -150,7 +151,8 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     if let Some(clients) = clients {
         require_consent(log, config, clients, keyboard).await?;
     }
-    let (initialized, members) = tokio::join!(is_initialized(log, note), polls.members(&cluster));
+    let (initialized, members, terms) =
+        tokio::join!(is_initialized(log, note), polls.members(&cluster), store_terms(config, clients, &cluster));
     if let Some(check) = past_start(&submission.request, clock.wall()) {
         note(&format!("warning: {}", check.found));
     }
@@ -160,7 +162,7 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
 
     let mut delays = Delays { start: not_yet(&submission.request, clock.wall()), freeze: None };
     let update = UpdateId(fresh_id());
-    submit(update, &submission, &members, config.store_terms(&cluster), log, clock).await?;
+    submit(update, &submission, &members, terms, log, clock).await?;
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }

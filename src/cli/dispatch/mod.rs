@@ -263,7 +263,7 @@ async fn show_plan(
         commands: KnownCommands::of_client(config),
         standing_worker: config.standing_worker,
     };
-    let permission = permissions::check_for_plan(config, log);
+    let permission = permissions::check_for_plan(config, &name, log);
     let shown = plan::show(&args, context, submission, log, permission, first_writes, Arc::new(clock.clone()));
     let (exit, _) = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock));
     exit

@@ -7,13 +7,17 @@ use crate::codec::access::Method;
 use crate::config::{Config, DEFAULT_FILE, Overrides, without_password};
 use crate::views::{plain, quoted};
 
+/// The group that would help. Only admins can read the default ACL, so it is not known whether there is one.
+pub(crate) const ADMITTED_GROUP: &str =
+    "a group that the default ACL admits and gives $mw, if there is one besides $admins";
+
 /// The permissions that a user lacks.
 pub(crate) struct Denial<'a> {
     pub user: &'a str,
     pub needs: Vec<Need>,
     /// False if the server is known to be older than stream policies.
     pub supports_policies: bool,
-    /// How write access is restricted, if it is.
+    /// How write access is restricted, or must be by the first write.
     pub method: Option<Method>,
 }
 
@@ -74,7 +78,7 @@ impl Denial<'_> {
 
         // A team's own deployment of the default ACL would undo the grant.
         let grant = grant_command(self.user, config);
-        plain(&format!("add user `{}` to a group that the default ACL admits, or else run once: {grant}", self.user))
+        plain(&format!("add user `{}` to {ADMITTED_GROUP}, or else run once: {grant}", self.user))
     }
 
     pub fn remedy(&self, config: &Config) -> String {

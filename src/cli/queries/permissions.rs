@@ -7,10 +7,13 @@ use crate::app::failure::Failure;
 use crate::cli::output::advice::Denial;
 use crate::cli::output::print::note;
 use crate::cli::wire::credentials;
+use crate::codec::access::Method;
 use crate::config::Config;
+use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::event::Reason;
+use crate::ports::{EventLog, ReadError};
 use crate::store::locks::restriction_if_readable;
 use crate::store::protection::Protection;
 
@@ -65,7 +68,25 @@ pub(crate) async fn access<'a>(
         return Ok(Access::WrongCredentials);
     }
     let method = restriction_if_readable(log).await?.map(|restriction| restriction.method);
-    Ok(Access::Denied(Denial { user, needs, supports_policies: log.supports_policies().await, method }))
+    let supports_policies = log.supports_policies().await;
+    let mut denial = Denial { user, needs, supports_policies, method };
+    if !denial.blocks_updates() && awaits_locks(config, log).await? {
+        denial.method = Some(Method::StreamAcls);
+    }
+    Ok(Access::Denied(denial))
+}
+
+/// Whether a configured cluster can have no update until the first write has locked its streams.
+async fn awaits_locks(config: &Config, log: &dyn EventLog) -> Result<bool, ReadError> {
+    for (cluster, _) in config.clusters.iter().filter(|(_, cluster)| !cluster.allow_open_store) {
+        match Protection::read(log, cluster).await {
+            // The first write starts with the same read.
+            Ok(Protection::Pending) | Err(ReadError::Denied { .. }) => return Ok(true),
+            Ok(Protection::Restricted(_) | Protection::Open(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
 }
 
 /// Returns a warning with the fix if the configured user lacks a permission, or if that cannot be determined. Otherwise
@@ -87,16 +108,45 @@ pub(crate) async fn warning(config: &Config, log: &EventStoreLog) -> Option<Stri
 
 /// Refuses a plan that `apply` could not run, and prints any lesser problem as a warning. A standing worker may have
 /// another user, so with one only the denials that affect `plan` count, and none refuses.
-pub(crate) async fn check_for_plan(config: &Config, log: &EventStoreLog) -> Option<Reason> {
+pub(crate) async fn check_for_plan(config: &Config, cluster: &ClusterName, log: &EventStoreLog) -> Option<Reason> {
     let counts = |need: &Need| !config.standing_worker || need.is_used_by_plan();
-    let problem = problem(config, log, counts).await?;
+    let problem = problem(&only_with(cluster, config), log, counts).await?;
 
     if problem.blocks_updates && !config.standing_worker {
-        let wanted = "an event store user that may run updates".to_owned();
-        return Some(Reason::of(Code::STORE_USER_DENIED, problem.found, wanted, problem.remedy));
+        return Some(refusal(problem.found, problem.remedy));
     }
     note(&format!("warning: {}", problem.text()));
     None
+}
+
+/// Refuses a request that would be the cluster's first write, if this user cannot make that.
+pub(crate) async fn check_first_write(config: &Config, cluster: &ClusterName, log: &dyn EventLog) -> Option<Reason> {
+    // The request itself reports a failed read.
+    let config = only_with(cluster, config);
+    if awaits_locks(&config, log).await != Ok(true) {
+        return None;
+    }
+
+    let needs = check::denied(log, &config).await.ok()?;
+    if needs.is_empty() {
+        return None;
+    }
+    let user = store_user(&config)?;
+    let mut denial = Denial { user: &user, needs, supports_policies: true, method: None };
+    if !denial.blocks_updates() {
+        denial.method = Some(Method::StreamAcls);
+    }
+    Some(refusal(denial.summary(), denial.remedy(&config)))
+}
+
+fn refusal(found: String, remedy: String) -> Reason {
+    Reason::of(Code::STORE_USER_DENIED, found, "an event store user that may run updates", remedy)
+}
+
+fn only_with(cluster: &ClusterName, config: &Config) -> Config {
+    let mut config = config.clone();
+    config.clusters.retain(|name, _| name == cluster);
+    config
 }
 
 struct Problem {
@@ -112,10 +162,7 @@ impl Problem {
 }
 
 async fn problem(config: &Config, log: &EventStoreLog, counts: impl Fn(&Need) -> bool) -> Option<Problem> {
-    let store = config.store.as_ref()?;
-    let uses_tls = ConnectionString::parse(&store.connection).ok()?.tls();
-    // Without TLS, a server has no users and therefore no permissions.
-    if !uses_tls {
+    if !log.has_users().await {
         return None;
     }
 

@@ -62,6 +62,10 @@ pub trait ClusterAdmin: Send + Sync {
     fn connect_time(&self) -> Option<std::time::Duration> {
         None
     }
+    /// Whether `GET /info` reports that the node authenticates users.
+    async fn has_users(&self, _node: &Address) -> Result<bool, NodeError> {
+        Ok(false)
+    }
     /// `GET /health/live`: whether the node reports that it is ready. Once true, the result stays true, so it does not
     /// prove that the node has caught up.
     async fn live(&self, node: &Address) -> Result<bool, NodeError>;

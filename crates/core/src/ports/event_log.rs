@@ -217,6 +217,11 @@ pub trait EventLog: Send + Sync {
     /// False only if the event store is known to run without authentication, in which case it ignores ACLs.
     async fn has_users(&self) -> bool;
 
+    /// Whether [`Self::has_users`] rests only on the client's login so far, so that it may still become false.
+    fn assumes_users(&self) -> bool {
+        false
+    }
+
     /// Whether the user exists, or `None` if that is unknown. Only members of `$admins` can find out.
     async fn has_user(&self, _name: &str) -> Option<bool> {
         None

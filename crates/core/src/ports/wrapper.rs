@@ -151,6 +151,7 @@ type Ec2<T> = Result<T, FleetError>;
 wrapper! {
     LogWrapper for EventLog;
     fn origin() -> Option<&Origin>;
+    fn assumes_users() -> bool;
     cached fn has_users() -> bool;
     async fn append(s: &StreamName, expected: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError>
         = Append(&s.0);
@@ -176,6 +177,7 @@ wrapper! {
     fn connect_time() -> Option<std::time::Duration>;
     async fn gossip(n: &Address) -> Node<View> = Node(&n.host);
     async fn gossip_with_placeholders(n: &Address) -> Node<Gossip> = Node(&n.host);
+    async fn has_users(n: &Address) -> Node<bool> = Node(&n.host);
     async fn live(n: &Address) -> Node<bool> = Node(&n.host);
     async fn cluster_size(n: &Address) -> Node<Option<u32>> = Node(&n.host);
     async fn is_in_memory(n: &Address) -> Node<Option<bool>> = Node(&n.host);

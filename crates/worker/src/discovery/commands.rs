@@ -421,6 +421,7 @@ async fn admit(
 ) -> Result<Admission, StoreFailure> {
     let cluster = &request.cluster;
     let stream = cluster.admission_stream();
+    let assumes_users = worker.log.assumes_users();
     let (admissions, protection) =
         futures::join!(recent_admissions(&*worker.log, cluster), Protection::read(&*worker.log, cluster));
     let admissions = admissions?;
@@ -432,6 +433,10 @@ async fn admit(
     if !matches!(protection, Ok(Protection::Restricted(_)))
         && let Some(reason) = refusal(worker, cluster, handle).await?
     {
+        if assumes_users {
+            tracing::info!(%update, %cluster, "the request waits until GET /info shows whether the event store has users");
+            return Ok(Admission::InProgress(CommandProgress::Waits));
+        }
         tracing::warn!(%update, %cluster, "rejecting a request, because {}", reason.found);
         return reject(worker, update, state, vec![reason]).await.map(Admission::InProgress);
     }

@@ -4,6 +4,8 @@
 //! Each round reads the checkpoint and the entries that follow it, processes the new ones, and stores those that still
 //! wait. A subscription only starts a round early. With users, it is to the index. Without users, it is to `$all`,
 //! where any client can choose its own ID, and discovery lists such a request.
+//!
+//! While users are only assumed, each round asks again, and that assumption rejects and passes no request.
 
 mod admissions;
 mod bookings;
@@ -118,26 +120,34 @@ impl Discovery {
     /// returns when the subscription to `$all` reconnects.
     async fn follow(mut self, from: CheckpointMoved) {
         let worker = self.worker.clone();
-        if worker.log.has_users().await {
-            let feed = worker.log.subscribe_to_stream(&index::stream(), from.first_unprocessed()).await;
-            tokio::select! {
-                biased;
-                () = self.follow_feed(feed) => {}
-                never = offer::keep_on_offer(&worker) => match never {},
+        let following = async {
+            if worker.log.has_users().await {
+                let feed = worker.log.subscribe_to_stream(&index::stream(), from.first_unprocessed()).await;
+                self.follow_feed(feed).await;
             }
-        } else {
-            self.handled = Some(from.position());
-            let start = StartFrom::after(from.position());
-            let feed = worker.log.subscribe(start, &[UPDATE_PREFIX, ADMISSION_PREFIX]).await;
-            self.follow_feed(feed).await;
+            if !worker.log.has_users().await {
+                self.handled = Some(from.position());
+                let start = StartFrom::after(from.position());
+                let feed = worker.log.subscribe(start, &[UPDATE_PREFIX, ADMISSION_PREFIX]).await;
+                self.follow_feed(feed).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = following => {}
+            never = offer::keep_on_offer(&worker) => match never {},
         }
     }
 
+    /// Leaves the subscription to the index if the event store turns out to have no users.
     async fn follow_feed(&mut self, mut feed: mpsc::Receiver<Feed>) {
         loop {
             let item = tokio::select! {
                 biased;
                 () = sleep_until(self.next_round) => {
+                    if self.handled.is_none() && !self.worker.log.has_users().await {
+                        return;
+                    }
                     self.round().await;
                     continue;
                 }
@@ -183,7 +193,9 @@ impl Discovery {
         self.next_round = match result {
             Ok(repeat_at) => {
                 self.last_error.clear();
-                repeat_at.unwrap_or(now + IDLE_ROUND_INTERVAL)
+                let interval =
+                    if self.worker.log.assumes_users() { ADMISSION_POLL_INTERVAL } else { IDLE_ROUND_INTERVAL };
+                repeat_at.unwrap_or(now + interval)
             }
             Err(ReadError::Unavailable { .. }) => now + STORE_RETRY_DELAY,
             Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
@@ -210,7 +222,7 @@ impl Discovery {
         if self.processed.len() > MAX_REMEMBERED + requests.len() {
             self.processed.clear();
         }
-        let ignored_until = record.ignored_until(self.handled.is_none());
+        let ignored_until = record.ignored_until(!log.assumes_users() && log.has_users().await);
         for (update, entry) in &requests {
             // An entry that arrives for a pending request is processed afterwards.
             let is_new = self.processed.get(update).is_none_or(|processed| processed < entry);

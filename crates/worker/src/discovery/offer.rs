@@ -10,9 +10,14 @@ use crate::Worker;
 use crate::backoff::STORE_RETRY_DELAY;
 use crate::domain::ids::{NEXT_STREAM, Revision, UpdateId};
 use crate::ports::{AppendError, EventLog, Feed};
-use crate::store::offer::renew;
+use crate::store::offer::{offered, renew};
 
 pub(super) async fn keep_on_offer(worker: &Worker) -> Infallible {
+    // An event store without users has an offer only if a process once assumed some. Clients then depend on it.
+    if !worker.log.has_users().await && !matches!(offered(&*worker.log).await, Ok(Some(_))) {
+        std::future::pending::<()>().await;
+    }
+
     let mut denials = GracePeriod::default();
     let mut used = None;
     loop {

@@ -63,7 +63,7 @@ pub(super) async fn refusal(
     cluster: &ClusterName,
     handle: &ClusterHandle,
 ) -> Result<Option<Reason>, StoreFailure> {
-    Ok(protect(&*worker.log, cluster, handle.store_terms(), UpdateId((worker.random_id)())).await?)
+    Ok(protect(&*worker.log, cluster, handle.store_terms().await, UpdateId((worker.random_id)())).await?)
 }
 
 async fn with_retries<T, Call>(worker: &Worker, call: impl Fn() -> Call) -> Result<T, WorkerError>

@@ -34,7 +34,7 @@ use crate::update::follow_up::RecentUpdate;
 
 pub(crate) use self::environment::environment;
 pub use self::missing::instance_at;
-pub use self::nodes::{first_gossip, read_membership};
+pub use self::nodes::{cluster_has_users, first_gossip, read_membership};
 
 /// Surveys a cluster, and checks for instances shared with the other clusters in `neighbours`. In the result, `missing`
 /// lists failures that a retry may fix, and `reasons` lists permanent ones.

@@ -1,6 +1,7 @@
 //! Asks the nodes for the cluster's members and its number of voters.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
@@ -63,6 +64,18 @@ pub async fn first_gossip<'a>(admin: &dyn ClusterAdmin, seeds: &'a [Address]) ->
         }
     }
     Err(format!("no seed responded: {}", list(errors.iter())))
+}
+
+/// Whether a cluster has TLS, or a seed reports users in time. A requester may have no route to the seeds.
+pub async fn cluster_has_users(admin: &dyn ClusterAdmin, seeds: &[Address]) -> bool {
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    if admin.uses_tls() {
+        return true;
+    }
+
+    let reads: FuturesUnordered<_> = seeds.iter().map(|seed| admin.has_users(seed)).collect();
+    let mut answers = reads.filter_map(|read| std::future::ready(read.ok()));
+    tokio::time::timeout(TIMEOUT, answers.next()).await == Ok(Some(true))
 }
 
 /// What the nodes report about the cluster's members.

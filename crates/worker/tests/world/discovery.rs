@@ -5,18 +5,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use esdb_rollout_core::codec::access::event_after;
-use esdb_rollout_core::domain::ids::{NEXT_STREAM, Revision, StreamName};
+use esdb_rollout_core::domain::ids::{Address, NEXT_STREAM, Revision, StreamName};
 use esdb_rollout_core::event::CancelRequested;
-use esdb_rollout_core::ports::wrapper::LogWrapper;
-use esdb_rollout_core::ports::{EventLog, Expected, NewEvent, Position, ReadError, StoredEvent};
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, LogWrapper};
+use esdb_rollout_core::ports::{
+    ClusterAdmin, EventLog, Expected, NewEvent, NodeError, Position, ReadError, StoredEvent,
+};
 use esdb_rollout_rig::logs::LoggedErrors;
 use esdb_rollout_rig::{Rig, quick_world, request};
 use esdb_rollout_sim::model::Write;
 use esdb_rollout_store::checkpoint::Checkpoint;
 use esdb_rollout_store::index;
+use esdb_rollout_store::offer::offered;
 use esdb_rollout_worker::advance_checkpoint;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::access::{make_request, restricted, with_update, write};
 
@@ -162,4 +165,77 @@ async fn apply_keeps_a_listed_request_that_a_former_leader_does_not_have() {
 
     let checkpoint = Checkpoint::read(&*rig.log).await.unwrap().record.unwrap();
     assert_eq!((checkpoint.next_entry, checkpoint.waiting), (Some(Revision(1)), vec![rig.update]));
+}
+
+/// A client with a login, of an event store without users, whose `/info` fails until this time.
+struct FailingInfo(Arc<dyn EventLog>, Instant);
+
+impl LogWrapper for FailingInfo {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.0
+    }
+
+    fn assumes_users(&self) -> bool {
+        Instant::now() < self.1
+    }
+
+    async fn has_users(&self) -> bool {
+        Instant::now() < self.1
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_that_assumed_users_loses_no_booking_and_then_serves_any_client() {
+    let rig = Rig::new(quick_world(3));
+    let booking = with_update(&rig, 1);
+    let due = rig.clock.wall() + 10 * MINUTE;
+    let (first, _stop) = rig.spawn(0);
+    let data = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "notBefore": due });
+    write(&rig, &booking.update.stream(), "UpdateRequested", data).await;
+    sleep(MINUTE).await;
+    first.abort();
+
+    let assuming = Rig { log: Arc::new(FailingInfo(rig.log.clone(), Instant::now() + MINUTE)), ..rig.share() };
+    let (second, _stop) = assuming.spawn(1);
+    write(&rig, &rig.update.stream(), "UpdateRequested", resize()).await;
+    sleep(MINUTE - Duration::from_secs(1)).await;
+    assert_eq!(rig.read().await.recorded().len(), 1, "an unlisted request is not trusted yet");
+
+    timeout(Duration::from_secs(10), rig.until("WorkerAssigned", 1)).await.expect("discovery asks again");
+    booking.until_end(60 * MINUTE).await.assert_completed();
+
+    // Clients use the offer that it has made, so its successor replaces that too.
+    second.abort();
+    let (_third, _stop) = rig.spawn(2);
+    let offer = offered(&*rig.log).await.unwrap().unwrap();
+    write(&rig, &offer.stream(), "UpdateRequested", resize()).await;
+    sleep(MINUTE).await;
+    assert_ne!(offered(&*rig.log).await.unwrap(), Some(offer));
+}
+
+/// Nodes without TLS, whose `/info` gives this answer or hangs.
+struct ReportsUsers(Arc<dyn ClusterAdmin>, Option<bool>);
+
+impl AdminWrapper for ReportsUsers {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.0
+    }
+
+    async fn has_users(&self, _: &Address) -> Result<bool, NodeError> {
+        let Some(has_users) = self.1 else { return std::future::pending().await };
+        Ok(has_users)
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_store_without_users_is_rejected_only_if_the_cluster_reports_some() {
+    for (answer, response) in
+        [(Some(true), "UpdateRejected"), (Some(false), "WorkerAssigned"), (None, "WorkerAssigned")]
+    {
+        let rig = Rig::new(quick_world(3));
+        let rig = Rig { admin: Arc::new(ReportsUsers(rig.admin.clone(), answer)), ..rig.share() };
+        make_request(&rig, request("m6i.xlarge")).await.unwrap();
+        let (_worker, _stop) = rig.spawn(0);
+        timeout(Duration::from_secs(10), rig.until(response, 1)).await.expect(response);
+    }
 }

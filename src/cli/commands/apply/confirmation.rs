@@ -16,6 +16,7 @@ use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{form, note, print};
 use crate::cli::queries::first_write::confirm as confirm_first_write;
+use crate::cli::queries::permissions::check_first_write;
 use crate::event::{Spec, window};
 use crate::ports::ReadError;
 use crate::store::tracked::Tracked;
@@ -58,7 +59,10 @@ impl Apply<'_> {
 
         let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
         let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
-        let local_refusal = known_commands.local_refusal(spec, &self.cluster, log, clock);
+        let local_refusal = async {
+            let refusal = known_commands.local_refusal(spec, &self.cluster, log, clock).await;
+            refusal.or(Box::pin(check_first_write(self.config, &self.cluster, log)).await)
+        };
         let queued = plan::note_queued(&self.cluster, Some(&submission.request), log, clock);
         let refusal = futures::future::join3(queued, ahead, local_refusal).map(|((), (), refusal)| refusal);
         let planning = make_plan(submission, known_commands, target, log, &worker.clock, refusal);

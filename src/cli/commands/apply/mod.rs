@@ -258,16 +258,10 @@ impl Apply<'_> {
 
     async fn append_request(&self, submission: &Submission) -> Result<UpdateId, Failure> {
         let update = self.args.id.unwrap_or_else(|| UpdateId(fresh_id()));
-        let members = gossiped_members(&*self.handle.admin, &self.handle.seeds).await;
-        let Err(failure) = submit(
-            update,
-            submission,
-            &members,
-            self.handle.store_terms(),
-            self.foreground.log(),
-            self.foreground.clock(),
-        )
-        .await
+        let (members, terms) =
+            tokio::join!(gossiped_members(&*self.handle.admin, &self.handle.seeds), self.handle.store_terms());
+        let Err(failure) =
+            submit(update, submission, &members, terms, self.foreground.log(), self.foreground.clock()).await
         else {
             return Ok(update);
         };

@@ -1,9 +1,13 @@
 //! Checks that no user but the operators can control updates.
 
+use futures::future::join_all;
+
 use super::findings::Findings;
 use crate::app::access::verify::{Verdict, verify};
 use crate::app::failure::Failure;
+use crate::app::poll::store_terms;
 use crate::cli::output::advice::init_command;
+use crate::cli::wire::Adapters;
 use crate::codec::access::{Method, Opening};
 use crate::config::Config;
 use crate::esdb::EventStoreLog;
@@ -27,9 +31,10 @@ async fn check_clusters(
     let mut restricted = Config { clusters: Default::default(), ..config.clone() };
     let mut recorded = None;
     let mut is_refused = false;
-    for (cluster, settings) in &config.clusters {
+    let terms = join_all(config.clusters.keys().map(|cluster| store_terms(config, Some(&Adapters), cluster))).await;
+    for ((cluster, settings), terms) in config.clusters.iter().zip(terms) {
         let protection = Protection::read(log, cluster).await?;
-        if let Some(reason) = protection.refusal(cluster, config.store_terms(cluster)) {
+        if let Some(reason) = protection.refusal(cluster, terms) {
             is_refused = true;
             findings.fail(CHECK, reason.found, reason.remedy);
             continue;

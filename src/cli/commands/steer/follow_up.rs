@@ -12,6 +12,7 @@ use crate::app::failure::Failure;
 use crate::app::follow_up::{Resolved, Unresolved, prepare};
 use crate::app::kept_nodes::advice_in_advance;
 use crate::app::names::fresh_id;
+use crate::app::poll::store_terms;
 use crate::app::start::submit;
 use crate::app::unfinished::Replacement;
 use crate::cli::args::by_and_why::ByAndWhy;
@@ -248,10 +249,10 @@ pub(crate) async fn submit_follow_up(
     log: &dyn EventLog,
     polls: &ClusterPolls<'_>,
 ) -> Result<UpdateId, Failure> {
-    let members = polls.members(&follow_up.request.cluster).await;
+    let cluster = &follow_up.request.cluster;
+    let (members, terms) = tokio::join!(polls.members(cluster), store_terms(polls.config, polls.clients, cluster));
     let submission = prepare(follow_up, log, polls.clock).await?;
     let update = UpdateId(fresh_id());
-    let terms = polls.config.store_terms(&follow_up.request.cluster);
     submit(update, &submission, &members, terms, log, polls.clock).await?;
     Ok(update)
 }
