@@ -117,6 +117,10 @@ fn insert(new: Tracked, updates: &mut Vec<Tracked>) {
 
     let is_later =
         |known: &Tracked| known.cluster() == new.cluster() && known.state().requested_at > new.state().requested_at;
-    let position = updates.iter().position(is_later).unwrap_or(updates.len());
+    let mut position = updates.iter().position(is_later).unwrap_or(updates.len());
+    // A deleted update may have been requested later too.
+    while position > 0 && updates[position - 1].as_recent().is_deleted() {
+        position -= 1;
+    }
     updates.insert(position, new);
 }

@@ -16,6 +16,7 @@ use esdb_rollout::event::{
 use esdb_rollout::exit::Exit;
 use esdb_rollout::lifecycle::state::End;
 use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::sim::model::Write;
 use esdb_rollout::store::reads::{read_all, read_history};
 use esdb_rollout::views::article::status_document;
 use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
@@ -541,4 +542,60 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
         tokio::time::sleep(Duration::from_secs(5)).await;
         assert_eq!(rig.world.with(|w| w.instance_type(3).to_owned()), expected);
     }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+async fn an_old_resize_does_not_overwrite_a_later_one_whose_history_is_deleted() {
+    capture_output();
+    let (rig, _stop) = world(768).await;
+    let log = &*rig.log;
+    let clock = &*rig.clock;
+    let run_and_delete = async |number: u128, to: &str| {
+        let (later, _) = run(&rig, number, json!({ "targetInstanceType": to, "nodes": ["esdb-4"] })).await;
+        rig.delete(later.update.stream().as_str(), Write::Tombstone).await;
+    };
+
+    // The resize is cancelled after its first node, and another request is never admitted.
+    let resize = json!({ "targetInstanceType": "m6i.xlarge", "nodes": ["esdb-4", "esdb-1"], "gates": ["afterFirst"] });
+    let first = Rig { update: UpdateId(Uuid::from_u128(1)), ..rig.share() };
+    append(&first, resize).await;
+    first.until("ApprovalAwaited", 1).await;
+    let (unplanned, _) = run(&rig, 2, json!({ "targetInstanceType": "m6i.large" })).await;
+    first.append(CancelRequested::default().into(), 2).await;
+    first.until_end(LIMIT).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    run_and_delete(3, "m6i.2xlarge").await;
+    let assert_rejected = async || {
+        let (follow_up, _) = newest(&rig).await;
+        let end = follow_up.until_end(LIMIT).await.expect_end().clone();
+        let End::Rejected(rejected) = end else { panic!("{end:?}") };
+        let [reason] = rejected.reasons.as_slice() else { panic!("{rejected:?}") };
+        assert_eq!(reason.code, "overwritesLaterResize");
+        assert!(reason.found.contains("esdb-4 is m6i.2xlarge"), "{reason}");
+        assert!(reason.remedy.contains("`esdb-rollout apply --cluster prod --target-type m6i."), "{reason}");
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        follow_up
+    };
+
+    _ = rollback(same_update(&first), log, clock).await;
+    assert_rejected().await;
+    _ = retry(same_update(&first), log, clock).await;
+    let rejected = assert_rejected().await;
+    _ = retry(same_update(&rejected), log, clock).await;
+    assert_rejected().await;
+
+    // Without a plan, there is no type to compare.
+    let refused = retry(same_update(&unplanned), log, clock).await.unwrap_err().to_string();
+    assert!(refused.contains("whose history was deleted") && refused.contains("`esdb-rollout apply "), "{refused}");
+
+    // The type that the resize left passes, and so does the target.
+    run_and_delete(4, "m6i.xlarge").await;
+    for _ in 0..2 {
+        rollback(same_update(&first), log, clock).await.unwrap();
+        newest(&rig).await.0.until_end(LIMIT).await.assert_completed();
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
+    assert_eq!(rig.world.with(|w| w.instance_type(3).to_owned()), "m6i.large");
 }

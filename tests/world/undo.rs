@@ -316,10 +316,11 @@ async fn a_stored_rollback_is_rejected_if_it_would_overwrite_a_later_resize() {
     let apply = "`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4,esdb-2 --dwell 1m`";
     assert!(reason.remedy.contains(apply), "{reason}");
 
-    // A deleted stream proves nothing.
+    // Without that resize's history, the nodes' types show it.
     rig.tombstone(update(2).update.stream().as_str()).await;
     request(&update(4), json!({ "targetInstanceType": OLD, "rollbackOf": rig.update })).await;
-    assert!(matches!(ended(&update(4)).await, End::Completed(_)));
+    let End::Rejected(rejected) = ended(&update(4)).await else { panic!("the nodes are {:?}", types(&rig)) };
+    assert_eq!(rejected.reasons[0].code, "overwritesLaterResize");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

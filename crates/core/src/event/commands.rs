@@ -99,6 +99,7 @@ answers! {
 
 stored! {
     /// A node's progress in a previous run. It only adds what cannot be observed; everything else is checked again.
+    #[derive(Default)]
     struct ResumedNode {
         /// The node's name.
         node: NodeName,
@@ -109,6 +110,8 @@ stored! {
         original_priority?: i32,
         /// The time already spent on the node, in seconds. It counts towards the node timeout.
         spent_seconds?: f64,
+        /// The node's type after the previous run. The request is rejected if it has neither that nor a requested one.
+        left_as?: InstanceType,
     }
 
     /// The action to take after a failure.

@@ -38,8 +38,10 @@ pub const FIELDS: &[&str] = &[
 const UNLISTED: &[&str] = &["replicasTogether", "rollbackOf"];
 
 /// The fields within these fields. The other objects of a request refuse unknown fields when they are parsed.
-const NESTED: [(&str, &[&str]); 2] =
-    [("window", &["cron", "minutes", "timeZone"]), ("resumes", &["node", "done", "originalPriority", "spentSeconds"])];
+const NESTED: [(&str, &[&str]); 2] = [
+    ("window", &["cron", "minutes", "timeZone"]),
+    ("resumes", &["node", "done", "originalPriority", "spentSeconds", "leftAs"]),
+];
 
 /// The names in the article's documents, each with the request's. Clients convert them before they append a request,
 /// because older workers do not read them.

@@ -60,6 +60,7 @@ impl InputNode {
             done,
             original_priority: self.original_node_priority,
             spent_seconds: spent_iterations.map(seconds_of),
+            left_as: None,
         }
     }
 }

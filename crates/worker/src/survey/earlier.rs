@@ -1,12 +1,13 @@
 //! Reads what earlier plans know about the nodes that are down or that gossip has dropped.
 
-use super::SurveyRequest;
+use super::{SurveyRequest, later_resizes};
 use crate::domain::ids::{Address, NodeName, Revision, UpdateId};
 use crate::event::{PlannedMember, Role, UpdateRequested};
 use crate::lifecycle::state::{Recorded, fold};
 use crate::ports::{EventLog, ReadError};
 use crate::store::reads::{UNTIMED, read_update, recent_admissions};
 use crate::supersede::claim;
+use crate::update::follow_up::TypesLeft;
 
 #[derive(Default)]
 pub(super) struct EarlierPlans {
@@ -14,13 +15,15 @@ pub(super) struct EarlierPlans {
     members: Vec<PlannedMember>,
     /// The voters of the unfinished update that the request supersedes, directly or through unplanned updates.
     pub superseded_voters: Vec<PlannedMember>,
+    /// See [`later_resizes::types_left`].
+    pub types_left: TypesLeft,
 }
 
 impl EarlierPlans {
     /// Reads the plans, if the request follows an earlier update or names nodes.
     pub async fn read(for_request: SurveyRequest<'_>) -> Result<Self, ReadError> {
         let SurveyRequest { request, spec, log, .. } = for_request;
-        let mut plans = Self::default();
+        let mut plans = Self { types_left: Box::pin(later_resizes::types_left(for_request)).await?, ..Self::default() };
 
         if let Some(undone) = spec.rolls_back {
             let history = read(log, undone).await?;

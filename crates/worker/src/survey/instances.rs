@@ -17,6 +17,7 @@ use crate::lifecycle::observed::{Survey, SurveyedMember};
 use crate::own_instance::is_own_instance;
 use crate::plan::{failed_check, or_leave_out};
 use crate::ports::{FleetError, Wanted};
+use crate::update::follow_up::changed_since;
 
 const RETIRE_REPLICA: &str = "replace the replica, or remove it from the worker's configuration";
 
@@ -58,11 +59,12 @@ pub(super) async fn match_instances(
         survey.members.insert(name, member);
     }
 
-    // The plan of a rollback leaves out a replica without an instance.
-    if let Some(SurveyRequest { request, spec, .. }) = for_request
-        && spec.rolls_back.is_none()
-    {
-        reject_selected_without_instance(membership, request, &spec.operation, survey);
+    if let Some(SurveyRequest { request, spec, .. }) = for_request {
+        survey.reasons.extend(changed_since(&earlier.types_left, request, &survey.members));
+        // The plan of a rollback leaves out a replica without an instance.
+        if spec.rolls_back.is_none() {
+            reject_selected_without_instance(membership, request, &spec.operation, survey);
+        }
     }
     Ok(matches.retired)
 }

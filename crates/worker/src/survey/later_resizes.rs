@@ -2,18 +2,30 @@
 
 use super::SurveyRequest;
 use crate::codec::Admissions;
+use crate::domain::ids::UpdateId;
 use crate::event::{Operation, Reason};
 use crate::ports::ReadError;
 use crate::store::bookings::admitted_since;
 use crate::store::reads::{UNTIMED, fold_aggregate, read_recent_admissions};
-use crate::update::follow_up::{Recent, RecentUpdate, overwrite, unchecked_booking};
+use crate::update::Update;
+use crate::update::follow_up::{Recent, RecentUpdate, TypesLeft, overwrite, types_to_compare, unchecked};
 
 /// The reason to reject the request, if it would overwrite a later resize.
 pub(super) async fn overwritten_by(for_request: SurveyRequest<'_>) -> Result<Option<Reason>, ReadError> {
     match booked_resize(for_request) {
         Some(booked) => overwritten_by_booking(booked, for_request).await,
-        None => overwritten_by_rollback(for_request).await,
+        None => since_undone(for_request, |undone, recent| overwrite(undone, for_request.request, recent)).await,
     }
+}
+
+/// The types that the nodes of a rollback or retry must still have, because a later history is gone.
+pub(super) async fn types_left(for_request: SurveyRequest<'_>) -> Result<TypesLeft, ReadError> {
+    let request = for_request.request;
+    let mut types = since_undone(for_request, |undone, recent| types_to_compare(undone, request, recent)).await?;
+
+    let resumes = request.resumes.iter().flatten();
+    types.extend(resumes.filter_map(|resumed| Some((resumed.node.clone(), resumed.left_as.clone()?))));
+    Ok(types)
 }
 
 /// The update, if it was booked as a resize, and is no rollback.
@@ -33,8 +45,8 @@ async fn overwritten_by_booking(
     let mut updates = Vec::new();
     for id in admitted.into_iter().filter(|id| *id != booked.id) {
         match fold_aggregate(log, id, UNTIMED).await {
-            Ok(update) if update.state().last.is_some() && !update.state().is_truncated => updates.push((id, update)),
-            Ok(_) | Err(ReadError::Refused { .. }) => return Ok(Some(unchecked_booking(request, id))),
+            Ok(update) if !(RecentUpdate { id, update: &update }).is_deleted() => updates.push((id, update)),
+            Ok(_) | Err(ReadError::Refused { .. }) => return Ok(Some(unchecked(request, id))),
             Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => return Err(error),
         }
     }
@@ -44,10 +56,14 @@ async fn overwritten_by_booking(
     Ok(overwrite(booked.id, request, Recent(&recent)))
 }
 
-/// An unreadable stream proves nothing.
-async fn overwritten_by_rollback(for_request: SurveyRequest<'_>) -> Result<Option<Reason>, ReadError> {
+/// Evaluates a query of the resize that the request rolls back, if any, and of all later updates. An unreadable stream
+/// counts as deleted.
+async fn since_undone<T: Default>(
+    for_request: SurveyRequest<'_>,
+    query: impl FnOnce(UpdateId, Recent<'_>) -> T,
+) -> Result<T, ReadError> {
     let SurveyRequest { request, spec, log, .. } = for_request;
-    let Some(undone) = spec.rolls_back else { return Ok(None) };
+    let Some(undone) = spec.rolls_back else { return Ok(T::default()) };
 
     let admissions = read_recent_admissions(log, &request.cluster, usize::MAX).await?;
     let admitted = Admissions::fold(&admissions).ever;
@@ -55,13 +71,11 @@ async fn overwritten_by_rollback(for_request: SurveyRequest<'_>) -> Result<Optio
     for id in admitted.into_iter().skip_while(|id| *id != undone) {
         match fold_aggregate(log, id, UNTIMED).await {
             Ok(update) => updates.push((id, update)),
-            Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
-                tracing::warn!(%error, "cannot check whether the rollback would overwrite this update");
-            }
+            Err(ReadError::Denied { .. } | ReadError::Refused { .. }) => updates.push((id, Update::default())),
             Err(error @ ReadError::Unavailable { .. }) => return Err(error),
         }
     }
 
     let recent = Vec::from_iter(updates.iter().map(|(id, update)| RecentUpdate { id: *id, update }));
-    Ok(overwrite(undone, request, Recent(&recent)))
+    Ok(query(undone, Recent(&recent)))
 }

@@ -16,7 +16,7 @@ mod retry_reason;
 use jiff::Timestamp;
 
 pub use self::kept_nodes::KeptNodes;
-pub use self::overwrite::{overwrite, unchecked_booking};
+pub use self::overwrite::{TypesLeft, changed_since, overwrite, types_to_compare, unchecked};
 pub(super) use self::overwrite::{overwritten_by_booking, targets_differ};
 pub use self::recent::{Recent, RecentUpdate};
 pub use self::request::FollowUp;

@@ -1,14 +1,21 @@
 //! Keeps a booking, and the retry or rollback of an ended resize, from overwriting a later resize.
 //!
 //! A stored request may wait for days, so the worker makes this check when it plans a booking or a rollback.
+//!
+//! If a later history is gone, only the instances show what it did. The worker then compares their types with those that
+//! the earlier resize left. No field links a retry to that resize, so its request lists them.
 
 use std::collections::BTreeMap;
 
 use super::{FollowUp, Recent, RecentUpdate, requests_type};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
-use crate::event::{Reason, UpdateRequested};
+use crate::event::{Operation, Reason, UpdateRequested};
+use crate::lifecycle::observed::SurveyedMember;
 use crate::lifecycle::state::State;
+
+/// The type that a resize left to each node.
+pub type TypesLeft = BTreeMap<NodeName, InstanceType>;
 
 /// Refuses `request`, a follow-up of `earlier`, if a later resize left one of its nodes with a type that `earlier`
 /// neither left nor now requests. `earlier` may also be the booking that has this request. An update that `recent` lacks
@@ -16,6 +23,15 @@ use crate::lifecycle::state::State;
 pub fn overwrite(earlier: UpdateId, request: &UpdateRequested, recent: Recent<'_>) -> Option<Reason> {
     let earlier = recent.get(earlier)?;
     let state = earlier.state();
+
+    // Without a plan, there are no types to compare.
+    if state.plan.is_none()
+        && request.spec.operation == Operation::Resize
+        && let Some(deleted) = recent.deleted_after(earlier)
+    {
+        return Some(unchecked(request, deleted.id));
+    }
+
     if state.plan.is_none() && state.request.as_ref().is_some_and(UpdateRequested::is_booking) {
         let changes = overwritten_by_booking(earlier, request, recent)?;
         return Some(booking_refusal(format!("this would overwrite a later resize: {changes}"), request));
@@ -45,8 +61,48 @@ pub(crate) fn overwritten_by_booking(
     (!changes.is_empty()).then(|| changes.join("; "))
 }
 
-/// Refuses a booked resize, because the history of an update that has run since is gone.
-pub fn unchecked_booking(request: &UpdateRequested, deleted: UpdateId) -> Reason {
+/// The types that `earlier` left to the nodes of its follow-up `request`, if a later history is gone.
+pub fn types_to_compare(earlier: UpdateId, request: &UpdateRequested, recent: Recent<'_>) -> TypesLeft {
+    let Some(earlier) = recent.get(earlier) else { return TypesLeft::new() };
+    if recent.deleted_after(earlier).is_none() {
+        return TypesLeft::new();
+    }
+
+    let state = earlier.state();
+    let members = state.plan.iter().flat_map(|plan| &plan.members).filter(|member| resizes(request, &member.node));
+    members.map(|member| (member.node.clone(), state.recorded_type(member).clone())).collect()
+}
+
+/// Refuses a follow-up if a node has a type that the earlier resize neither `left` nor now requests.
+pub fn changed_since(
+    left: &TypesLeft,
+    request: &UpdateRequested,
+    members: &BTreeMap<NodeName, SurveyedMember>,
+) -> Option<Reason> {
+    let mut changes = Vec::new();
+    for (node, left_as) in left {
+        let Some(member) = members.get(node) else { continue };
+        // A replica without an instance is left out.
+        if !member.instance.id.is_known() {
+            continue;
+        }
+
+        let current_type = &member.instance.instance_type;
+        if current_type != left_as && !requests_type(request, node, current_type) {
+            changes.push(format!("{node} is {current_type}, but was left as {left_as}"));
+        }
+    }
+    if changes.is_empty() {
+        return None;
+    }
+
+    let found = format!("this may overwrite a later resize whose history was deleted: {}", changes.join("; "));
+    let wanted = "the types that the earlier resize left";
+    Some(Reason::of(Code::OVERWRITES_LATER_RESIZE, found, wanted, remedy(&request.apply_command())))
+}
+
+/// Refuses a resize that has waited or is retried, because the history of an update that has run since is gone.
+pub fn unchecked(request: &UpdateRequested, deleted: UpdateId) -> Reason {
     booking_refusal(format!("this may overwrite update {deleted}, whose history was deleted"), request)
 }
 

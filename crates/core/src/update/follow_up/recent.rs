@@ -43,6 +43,11 @@ impl<'a> RecentUpdate<'a> {
         state.end.is_some() || is_withdrawn
     }
 
+    /// Whether its history is gone, wholly or in part.
+    pub fn is_deleted(self) -> bool {
+        self.state().last.is_none() || self.state().is_truncated
+    }
+
     /// Whether it was requested as a booking, and has had no worker.
     pub fn is_booking(self) -> bool {
         let state = self.state();
@@ -124,6 +129,11 @@ impl<'a> Recent<'a> {
     pub fn after(self, earlier: RecentUpdate<'a>) -> impl Iterator<Item = RecentUpdate<'a>> {
         let later = self.0.iter().copied().skip_while(move |update| update.id != earlier.id).skip(1);
         later.filter(move |update| update.cluster() == earlier.cluster())
+    }
+
+    /// A later update whose history is gone. Its cluster is unknown, so it counts for every one in this list.
+    pub(super) fn deleted_after(self, earlier: RecentUpdate<'a>) -> Option<RecentUpdate<'a>> {
+        self.0.iter().copied().skip_while(|update| update.id != earlier.id).skip(1).find(|later| later.is_deleted())
     }
 
     /// The updates of the same cluster that were requested after a booking, which may have been admitted after them.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 
 use super::retry_reason::retry_reason;
-use super::{Instruction, Recent, RecentUpdate, Refusal, is_completed};
+use super::{Instruction, Recent, RecentUpdate, Refusal, is_completed, types_to_compare};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::event::operation::wanted_text;
 use crate::event::{Operation, ResumedNode, Spec, UpdateRequested};
@@ -44,10 +44,20 @@ impl FollowUp {
             UpdateRequested { not_before, ..inherited(request, instruction, retry_reason(ended, recent)) };
 
         let mut resumes = request.resumes.take().unwrap_or_default();
+        // An update that was rejected for these types passes them on.
+        if state.plan.is_some() {
+            resumes.iter_mut().for_each(|resumed| resumed.left_as = None);
+        }
+        for (node, left_as) in types_to_compare(ended.id, &request, recent) {
+            entry_of(&node, &mut resumes).left_as = Some(left_as);
+        }
+
         // After a resize, a node's instance type shows that it is done. Other operations leave no visible trace, so the
         // request lists the finished nodes.
         if spec.operation != Operation::Resize {
-            mark_finished_nodes(&mut resumes, state);
+            for node in state.results.keys().filter(|node| state.is_finished(node)) {
+                entry_of(node, &mut resumes).done = true;
+            }
             // Older requests could list fallback types for operations that never use them.
             request.fallback_types = None;
         }
@@ -101,18 +111,11 @@ impl FollowUp {
     }
 }
 
-/// Marks each node that the update has finished as done, and adds it to `resumes` if it is missing.
-fn mark_finished_nodes(resumes: &mut Vec<ResumedNode>, state: &State) {
-    for node in state.results.keys().filter(|node| state.is_finished(node)) {
-        match resumes.iter_mut().find(|resumed| resumed.node == *node) {
-            Some(resumed) => resumed.done = true,
-            None => resumes.push(ResumedNode {
-                node: node.clone(),
-                done: true,
-                original_priority: None,
-                spent_seconds: None,
-            }),
-        }
+/// A node's entry in `resumes`, which is added if it is missing.
+fn entry_of<'a>(node: &NodeName, resumes: &'a mut Vec<ResumedNode>) -> &'a mut ResumedNode {
+    match resumes.iter().position(|resumed| resumed.node == *node) {
+        Some(position) => &mut resumes[position],
+        None => resumes.push_mut(ResumedNode { node: node.clone(), ..ResumedNode::default() }),
     }
 }
 
