@@ -29,9 +29,17 @@ fn is_unconfirmed(entry: &Entry) -> bool {
 /// Whether an update has given a reason to doubt a node's data.
 fn has_cause_for_doubt(history: &[Entry]) -> bool {
     let is_command = operation(history) == "Command";
-    history
-        .iter()
-        .any(|e| data_kept(e) == Some("unknown") || is_unconfirmed(e) || (is_command && reports_lost_instance(e)))
+    let is_cause = |e| data_kept(e) == Some("unknown") || is_unconfirmed(e) || (is_command && reports_lost_instance(e));
+    history.iter().any(is_cause) || (is_command && lacks_a_rerun(history))
+}
+
+/// Whether a task was interrupted, and its node's update has ended without a judgement of the data.
+fn lacks_a_rerun(history: &[Entry]) -> bool {
+    let mut interruptions = history.iter().filter(|e| e.kind == "TaskEnded" && e.text("code") == "interrupted");
+    interruptions.any(|interruption| {
+        let later = history.iter().filter(|e| e.revision > interruption.revision);
+        !later.take_while(|e| e.kind != "NodeSelected").any(|e| e.kind == "CaughtUp")
+    })
 }
 
 /// The most that a node with its data is taken to receive. Up to half of a small log may be resent without suspicion.
