@@ -1,5 +1,8 @@
 //! A colleague configures the same cluster under another name.
 
+use esdb_rollout::sim::model::WorldConfig;
+use esdb_rollout::sim::world::World;
+
 use crate::fixture::process::assert_outcome;
 use crate::fixture::{FILE, Fixture, PLAN, exit};
 use crate::support::{VERSION, config};
@@ -13,10 +16,13 @@ fn rename(fixture: &Fixture, from: &str, to: &str) {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn every_command_names_the_name_that_the_cluster_already_has() {
-    let mut fixture = Fixture::with_cluster(config(VERSION));
+    let mut fixture = Fixture::new();
+    let addresses = (1..=4).map(|number| fixture.node(number).parse().unwrap()).collect();
+    fixture.serve(World::new(WorldConfig { addresses, ..config(VERSION) }), None);
     fixture.set_aws_env();
-    fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE)));
+    fixture.write(FILE, format!("standing_worker = false\n{}", fixture.configuration()));
 
     // As `prod`, the cluster has an unfinished update, a booking and a freeze.
     let gated = ["apply", "--yes", "--target-type", "m6i.xlarge", "--gates", "afterFirst"];
