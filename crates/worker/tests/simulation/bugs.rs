@@ -208,6 +208,8 @@ pub enum Bug {
     IgnoresAMissingRestart,
     /// Takes the event store for one without users, and may read `$all`.
     OverlooksTheRestriction,
+    /// Finds no member in the plan of another name.
+    OverlooksAnotherName,
     /// Admits a booking before its start time.
     AdmitsABookingEarly,
     /// Starts a booking after its limit.
@@ -319,6 +321,7 @@ impl Bug {
         (Bug::TakesOverTheOriginal, "copy"),
         (Bug::IgnoresAMissingRestart, "pending"),
         (Bug::OverlooksTheRestriction, "access"),
+        (Bug::OverlooksAnotherName, "name"),
         (Bug::AdmitsABookingEarly, "booked"),
         (Bug::IgnoresTheStartLimit, "start limit"),
         (Bug::OverwritesALaterResize, "later resize"),

@@ -51,6 +51,10 @@ impl Checker {
         })
     }
 
+    pub fn has_denied_reads(&self) -> bool {
+        self.hazards.iter().any(|(hazard, _)| matches!(hazard, Hazard::Denied(Denial::Everything)))
+    }
+
     /// Whether a denial has lasted for the minute after which a worker gives up, and was not over before `since`.
     pub fn was_denied_for_long(&self, since: Duration, now: Duration) -> bool {
         self.hazards.iter().any(|(hazard, time)| {

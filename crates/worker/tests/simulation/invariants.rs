@@ -28,6 +28,7 @@ mod liveness;
 mod members;
 mod nodes;
 mod other_installation;
+mod other_name;
 mod outages;
 mod peer_calls;
 mod preconditions;
@@ -119,6 +120,8 @@ pub struct Checker {
     /// Whether the cluster is its own event store.
     is_own_store: bool,
     pub access: access::AccessTruth,
+    /// The instance and the host of each member in the plan of another name.
+    pub planned_by_another_name: Vec<(String, String)>,
     /// Whether EC2 omits terminated instances.
     pub forgets_terminated: bool,
     /// For how long a stop hangs, by node.
@@ -250,6 +253,7 @@ impl Checker {
             voters: world.config().voters,
             is_own_store: false,
             access: Default::default(),
+            planned_by_another_name: Vec::new(),
             forgets_terminated: false,
             stop_hangs: world.config().faults.iter().filter_map(stop_hang).collect(),
             last_undo_sent: None,

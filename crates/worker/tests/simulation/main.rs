@@ -21,6 +21,7 @@ mod maintenance;
 mod misleading;
 mod on_call;
 mod operator;
+mod other_name;
 mod parallel;
 mod pauses;
 mod play;

@@ -265,6 +265,11 @@ impl Play {
             restriction::leave_open(&*self.store.event_log()).await;
             self.began = Instant::now();
         }
+        if let Some(members) = self.scenario.other_name {
+            let planned = crate::other_name::store(members, &self.shared.cluster, &*self.store.event_log()).await;
+            self.shared.checker(|c| c.planned_by_another_name = planned);
+            self.began = Instant::now();
+        }
 
         self.submit_request();
 

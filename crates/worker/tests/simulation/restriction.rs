@@ -45,7 +45,7 @@ pub fn draw(s: &mut Scenario) {
 }
 
 /// Appends an event after a stream's last, retrying until it is stored.
-async fn append(log: &dyn EventLog, stream: &str, event_type: &str, data: Value) {
+pub async fn append(log: &dyn EventLog, stream: &str, event_type: &str, data: Value) {
     let stream = StreamName::from(stream);
     loop {
         if let Ok(last) = log.read_last(&stream).await {

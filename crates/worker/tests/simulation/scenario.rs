@@ -346,6 +346,8 @@ pub struct Scenario {
     pub is_restricted: bool,
     /// Whether that event store has a history instead, so that workers reject every request.
     pub is_open: bool,
+    /// The members in the plan of another name in the event store.
+    pub other_name: Option<crate::other_name::Members>,
     /// The operator who repeats `rollback`.
     pub undo: Option<crate::undo::Undo>,
     /// Whether options or operator commands may change the course of the update.
@@ -450,6 +452,7 @@ impl Scenario {
             groups: None,
             is_restricted: false,
             is_open: false,
+            other_name: None,
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
             license_server: LicenseServer::Reachable,
@@ -543,6 +546,7 @@ impl Scenario {
         crate::denied_peers::draw(&mut s);
         crate::restored_copy::draw(&mut s);
         crate::restriction::draw(&mut s);
+        crate::other_name::draw(&mut s);
         lasting::draw_forgetting(&mut s);
         lasting::draw_replacing_command(&mut s);
         draw_license_server(&mut s);

@@ -23,6 +23,9 @@ impl Bug {
                 event.created = START;
             }
             (_, "UpdateRequested") => self.reads_request(&mut event.data),
+            (Bug::OverlooksAnotherName, "UpdatePlanned") if crate::other_name::owns(event.stream.as_str()) => {
+                event.data["members"] = json!([]);
+            }
             (Bug::ActsWhilePaused, "PauseRequested") => event.data = json!("not understood"),
             (Bug::IgnoresTheCancellation, "CancelRequested") => event.data = json!("not understood"),
             (Bug::RefusesItsOwnAdvice, "ApprovalGranted") => event.data["answers"] = json!(0),

@@ -268,6 +268,8 @@ impl Checker {
             Some("ownMachine") => {
                 entry.incarnation.is_some_and(|worker| self.runs_on.contains_key(&Incarnation(worker)))
             }
+            // The rule `name` judges it.
+            Some("otherName") => true,
             Some("storeOpen") => self.access.is_open(),
             Some("votersDiffer") => {
                 (0..self.voters).any(|n| self.hazard_since(Hazard::ClusterSize(n), self.sent_at(entry)).is_some())

@@ -55,7 +55,8 @@ impl Checker {
             }
 
             self.check_access(cluster.now(), record);
-            if is_checked(&record.stream) && !self.access.is_foreign(&record.stream) {
+            let is_foreign = self.access.is_foreign(&record.stream) || crate::other_name::owns(&record.stream);
+            if is_checked(&record.stream) && !is_foreign {
                 self.check_record(cluster, record.clone());
             }
         }
@@ -207,6 +208,7 @@ impl Checker {
         self.check_license(w, update, entry);
         self.check_peer_calls(w, update, entry);
         self.check_foreign_request(w, update, entry);
+        self.check_other_name(w, update, entry);
         self.check_missing_restart(w, update, entry);
         self.check_workloads(update, entry);
         self.check_drift(w, update, entry);

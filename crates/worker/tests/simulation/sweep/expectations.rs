@@ -33,7 +33,7 @@ impl Case {
             // A crash or a command may change what the termination meets.
             let has_failed = played.verdict == "UpdateFailed instanceForgotten";
             ensure(has_failed || !self.is_undisturbed(), played, "a failure with instanceForgotten")
-        } else if setup.open {
+        } else if setup.open || (setup.renamed && !setup.waived) {
             let is_rejected = played.verdict == "UpdateRejected" || self.is_steered();
             ensure(is_rejected && played.stops.iter().all(|stops| *stops == 0), played, "a rejection")
         } else if setup.unconfirmed {

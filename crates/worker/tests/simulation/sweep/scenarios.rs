@@ -196,6 +196,13 @@ impl Setup {
             s.cued.push(after_second_node(240, Act::Command(Command::Cancel)));
         }
 
+        if self.renamed {
+            s.other_name = Some(crate::other_name::Members::Ours);
+        }
+        if self.waived {
+            s.waivers.push(crate::other_name::CHECK);
+        }
+
         if self.open {
             s.is_restricted = true;
             s.is_open = true;

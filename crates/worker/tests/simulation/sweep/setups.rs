@@ -129,6 +129,10 @@ pub struct Setup {
     pub restricted: bool,
     /// Whether the event store has users, and stays open.
     pub open: bool,
+    /// Whether the event store has a plan of the cluster under another name.
+    pub renamed: bool,
+    /// Whether the request waives that.
+    pub waived: bool,
     /// Whether the second node is terminated after its stop, EC2 forgets it at once, and an operator cancels.
     pub forgotten: bool,
 }
@@ -218,6 +222,8 @@ impl Setup {
             stopped,
             restricted,
             open,
+            renamed,
+            waived,
             forgotten,
         } = *self;
 
@@ -254,6 +260,8 @@ impl Setup {
             (stopped, "+stopped"),
             (restricted, "+restricted"),
             (open, "+open"),
+            (renamed, "+renamed"),
+            (waived, "+waived"),
             (forgotten, "+forgotten"),
         ];
 
@@ -434,5 +442,8 @@ fn rare_setups() -> Vec<Setup> {
         Setup { formatting: true, operation: Operation::UpgradeOnce, ..resize },
         Setup { formatting: true, operation: Operation::Upgrade, ..resize },
         Setup { lost: true, deleted: true, ..resize },
+        Setup { renamed: true, ..resize },
+        Setup { renamed: true, apply, ..resize },
+        Setup { renamed: true, waived: true, ..resize },
     ]
 }

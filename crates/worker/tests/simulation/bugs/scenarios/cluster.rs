@@ -185,6 +185,10 @@ pub fn copy_is_restored(seed: u64) -> Scenario {
     s
 }
 
+pub fn has_another_name(seed: u64) -> Scenario {
+    Scenario { other_name: Some(crate::other_name::Members::Ours), ..Scenario::calm(seed) }
+}
+
 pub fn intruder_requests(seed: u64) -> Scenario {
     let mut s = requesting(seed, json!({}));
     s.is_restricted = true;
