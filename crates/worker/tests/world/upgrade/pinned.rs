@@ -17,9 +17,10 @@ use sha2::{Digest, Sha256};
 use super::recorded;
 
 /// A refactoring must not change these. After an intended change of the status or the history, copy the new values.
-const HASHES: [(&str, &str); 13] = [
+const HASHES: [(&str, &str); 14] = [
     ("041cec58", "bea5fa34d4b3a1b1"),
     ("285868a2", "7a692500939a04d9"),
+    ("2d43545f", "2dc8b03a0af25d33"),
     ("4791637c", "7967518f25196da9"),
     ("4c36f8f3", "42b4cbc0292012ae"),
     ("725c8da", "5076e59c24c3d43a"),
