@@ -190,7 +190,7 @@ async fn a_worker_that_assumed_users_loses_no_booking_and_then_serves_any_client
     let booking = with_update(&rig, 1);
     let due = rig.clock.wall() + 10 * MINUTE;
     let (first, _stop) = rig.spawn(0);
-    let data = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "notBefore": due });
+    let data = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "notBefore": due });
     write(&rig, &booking.update.stream(), "UpdateRequested", data).await;
     sleep(MINUTE).await;
     first.abort();
