@@ -154,7 +154,7 @@ async fn an_old_name_of_a_restricted_store_is_found_without_reading_the_whole_in
     let rig = Rig::new(quick_world(3)).as_user(OPERATOR);
     rig.world.until(|w| w.leader()).await;
     let prod = ClusterName::from("prod");
-    let terms = rig.worker(0).clusters[&prod].store_terms();
+    let terms = rig.worker(0).clusters[&prod].store_terms().await;
     assert_eq!(protect(&*rig.log, &prod, terms, UpdateId(Uuid::max())).await, Ok(None));
     resize(&rig, "prod", 1, None).await.assert_completed();
 
