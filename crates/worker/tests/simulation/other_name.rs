@@ -47,6 +47,7 @@ pub async fn store(members: Members, cluster: &SimWorld, log: &dyn EventLog) -> 
     let planned = cluster.with(|w| Vec::from_iter((0..w.node_count()).map(|n| planned_member(members, w, n))));
     let request = json!({ "cluster": NAME, "targetInstanceType": "m6i.xlarge" });
     let assignment = json!({ "worker": "colleague", "incarnation": UPDATE.0, "reason": "admitted" });
+    let acceptance = json!({ "request": request, "clusterId": NAME });
     let plan = json!({ "voters": 3, "members": planned, "order": [], "checks": [], "digest": "0" });
 
     let stream = UPDATE.stream();
@@ -54,6 +55,7 @@ pub async fn store(members: Members, cluster: &SimWorld, log: &dyn EventLog) -> 
     append(log, "updateWorkerReserved", "UpdateListed", json!({ "update": UPDATE, "cluster": NAME })).await;
     append(log, &format!("updatedCluster-{NAME}"), "UpdateAdmitted", json!({ "update": UPDATE })).await;
     append(log, stream.as_str(), "WorkerAssigned", assignment).await;
+    append(log, stream.as_str(), "UpdateAccepted", acceptance).await;
     append(log, stream.as_str(), "UpdatePlanned", plan).await;
 
     let text = |value: &Value| value.as_str().expect("a text").to_owned();
