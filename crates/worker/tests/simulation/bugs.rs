@@ -208,6 +208,8 @@ pub enum Bug {
     IgnoresAMissingRestart,
     /// Takes the event store for one without users, and may read `$all`.
     OverlooksTheRestriction,
+    /// Takes a soft-deleted stream for locked.
+    RecreatesWithoutALock,
     /// Finds no member in the plan of another name.
     OverlooksAnotherName,
     /// Admits a booking before its start time.
@@ -321,6 +323,7 @@ impl Bug {
         (Bug::TakesOverTheOriginal, "copy"),
         (Bug::IgnoresAMissingRestart, "pending"),
         (Bug::OverlooksTheRestriction, "access"),
+        (Bug::RecreatesWithoutALock, "access"),
         (Bug::OverlooksAnotherName, "name"),
         (Bug::AdmitsABookingEarly, "booked"),
         (Bug::IgnoresTheStartLimit, "start limit"),

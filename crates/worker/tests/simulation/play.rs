@@ -889,6 +889,11 @@ impl Play {
             }
             Act::IntruderBeats => drop(tokio::spawn(restriction::beat_as_intruder(self.store.event_log()))),
             Act::ClientUsesTheOffer => drop(tokio::spawn(restriction::use_the_offer(self.store.event_log()))),
+            Act::AdminDeletes(stream) => {
+                if self.are_commands_stored() && self.shared.observe(|c, _| c.access.has_only_served_requests()) {
+                    tokio::spawn(restriction::soft_delete(self.shared.store.clone(), stream));
+                }
+            }
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),

@@ -1,5 +1,5 @@
 //! An event store with users, whose first write restricts it. It has a requester that is killed and gets stale reads, a
-//! user that is no operator, and another client.
+//! user that is no operator, another client, and an admin who deletes streams that workers recreate.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -8,7 +8,8 @@ use esdb_rollout_core::codec::CheckpointMoved;
 use esdb_rollout_core::domain::ids::{Revision, StreamName, UpdateId};
 use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::{EventLog, Expected, NewEvent, ReadError, StoredEvent};
-use esdb_rollout_sim::world::Random;
+use esdb_rollout_sim::model::{ExpectedRevision, Write};
+use esdb_rollout_sim::world::{Random, SimWorld};
 use esdb_rollout_store::protection::{StoreTerms, protect};
 use esdb_rollout_store::requests::submit;
 use serde_json::{Value, json};
@@ -18,6 +19,8 @@ use uuid::Uuid;
 use crate::scenario::{Act, Scenario};
 
 pub const ACCESS: &str = "updateWorkerAccess";
+pub const CHECKPOINT: &str = "updateWorkerCheckpoint";
+pub const OFFER: &str = "updateWorkerNext";
 
 /// The update that the intruder requests, and cannot list.
 pub const INTRUDERS_UPDATE: Uuid = Uuid::from_u128(0xabc0_3000);
@@ -41,7 +44,21 @@ pub fn draw(s: &mut Scenario) {
             s.acts.push((r.millis(0, 60_000), act));
         }
     }
+
+    let mut r = Random::named(s.seed, "deleted streams");
+    for stream in [CHECKPOINT, OFFER] {
+        if r.percent(40) {
+            s.acts.push((r.millis(0, 60_000), Act::AdminDeletes(stream)));
+        }
+    }
     s.acts.sort_by_key(|(at, _)| *at);
+}
+
+/// Tries once to soft-delete a stream, which removes its lock.
+pub async fn soft_delete(store: SimWorld, stream: &str) {
+    let Some(leader) = store.with(|w| w.leader()) else { return };
+    let requires_leader = true;
+    store.write(leader, requires_leader, stream, ExpectedRevision::Any, Write::Delete).await;
 }
 
 /// Appends an event after a stream's last, retrying until it is stored.
@@ -62,7 +79,7 @@ pub async fn append(log: &dyn EventLog, stream: &str, event_type: &str, data: Va
 
 /// Initialises the event store without a restriction, as an earlier release did.
 pub async fn leave_open(log: &dyn EventLog) {
-    append(log, "updateWorkerCheckpoint", "CheckpointMoved", json!(CheckpointMoved::default())).await;
+    append(log, CHECKPOINT, "CheckpointMoved", json!(CheckpointMoved::default())).await;
 }
 
 /// Makes a request as our clients do, and repeats it until it is listed. Half of the first attempts are killed. The
@@ -133,7 +150,7 @@ pub async fn beat_as_intruder(log: Arc<dyn EventLog>) {
 
 /// Requests an update of another cluster under the ID that is on offer, if there is one.
 pub async fn use_the_offer(log: Arc<dyn EventLog>) {
-    let Ok(Some(offer)) = log.read_last(&"updateWorkerNext".into()).await else { return };
+    let Ok(Some(offer)) = log.read_last(&OFFER.into()).await else { return };
     let stream = format!("clusterUpdate-{}", offer.data["update"].as_str().expect("an id"));
     let data = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
     let request = NewEvent { id: offer.id, event_type: "UpdateRequested".into(), data, metadata: Value::Null };

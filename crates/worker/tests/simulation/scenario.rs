@@ -58,6 +58,8 @@ pub enum Act {
     IntruderBeats,
     /// Another client uses the reservation that is on offer.
     ClientUsesTheOffer,
+    /// An admin soft-deletes this stream, unless a request is on its way to a worker.
+    AdminDeletes(&'static str),
     OperatorStops(usize),
     OperatorStarts(usize),
     OperatorModifies(usize, &'static str),

@@ -57,6 +57,7 @@ impl Bug {
             Bug::OverlooksAnotherName => cluster::has_another_name(seed),
             Bug::TakesOverTheOriginal => cluster::copy_is_restored(seed),
             Bug::OverlooksTheRestriction | Bug::TakesEveryLoginForAnOperators => cluster::intruder_requests(seed),
+            Bug::RecreatesWithoutALock => cluster::checkpoint_and_offer_are_deleted(seed),
             Bug::KeepsRebooting => cluster::replica_never_boots(seed),
 
             Bug::SkipsTheSuspension | Bug::ForgetsTheResume => aws::one_group(seed),

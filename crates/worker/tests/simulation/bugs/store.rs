@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout_core::codec::HEARTBEAT;
+use esdb_rollout_core::codec::access::with_lock;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::{AppendError, Appended, Expected, NewEvent, StoredEvent};
 use serde_json::{Value, json};
@@ -72,6 +73,9 @@ impl Bug {
     pub fn reads_last(self, ports: &FaultyPorts, stream: &StreamName, event: &mut StoredEvent) {
         if self == Bug::IgnoresTheFreeze && stream.as_str() == FREEZES {
             event.event_type = "ClusterThawed".into();
+        }
+        if self == Bug::RecreatesWithoutALock && event.data["$tb"].is_u64() {
+            event.data = with_lock(&event.data);
         }
 
         let own_stream = format!("updateWorker-w{}", ports.process.slot() + 1);

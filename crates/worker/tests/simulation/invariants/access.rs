@@ -1,15 +1,18 @@
 //! The `access` rule, in an event store with users. No update is admitted while it is open, and an unlisted request has
 //! no effect. Once it is restricted, no stream is written before it is locked. An offer is listed before it is replaced,
-//! and an unused one is left.
+//! and an unused one is left. A deleted checkpoint or offer is locked before it is recreated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_sim::model::Record;
+use esdb_rollout_sim::world::DELETED;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::Checker;
-use crate::restriction::{ACCESS, INTRUDERS_HEARTBEATS, INTRUDERS_UPDATE};
+use crate::restriction::{ACCESS, CHECKPOINT, INTRUDERS_HEARTBEATS, INTRUDERS_UPDATE, OFFER};
 
 /// What the log shows about write access.
 #[derive(Debug, Default)]
@@ -20,11 +23,56 @@ pub struct AccessTruth {
     listed: BTreeSet<String>,
     offered: Vec<String>,
     written: BTreeSet<String>,
+    /// The streams of the requests that have got a lease holder or an end.
+    served: BTreeSet<String>,
+    /// The streams that have been soft-deleted. Those that are not in `written` have not been recreated yet.
+    deleted: BTreeSet<String>,
+    /// The checkpoints and offers whose sender may not have seen a deletion. The server accepts them without a lock.
+    unaware: BTreeSet<Uuid>,
+    /// The streams of the requests that were made while the checkpoint was deleted, and their rejections.
+    requested_without_checkpoint: BTreeSet<String>,
+    rejected_without_checkpoint: BTreeSet<Uuid>,
 }
 
 impl AccessTruth {
     pub fn is_open(&self) -> bool {
         self.has_users && !self.is_restricted
+    }
+
+    /// Whether there are requests, and none waits for a worker.
+    pub fn has_only_served_requests(&self) -> bool {
+        let mut requests = self.listed.iter().filter(|stream| !self.is_foreign(stream));
+        self.is_restricted && !self.served.is_empty() && requests.all(|stream| self.served.contains(stream))
+    }
+
+    /// Records that a worker sends an append.
+    pub fn sends(&mut self, stream: &str, expected: Expected, events: &[NewEvent]) {
+        let recreates = expected == Expected::NoStream && self.deleted.contains(stream);
+        if [CHECKPOINT, OFFER].contains(&stream) && !recreates {
+            self.unaware.extend(events.iter().map(|event| event.id));
+        }
+    }
+
+    /// Whether this rejection is of a request that was made while the checkpoint, which confirms the restriction, was gone.
+    pub fn may_have_lacked_the_checkpoint(&self, rejection: Uuid) -> bool {
+        self.rejected_without_checkpoint.contains(&rejection)
+    }
+
+    fn is_missing(&self, stream: &str) -> bool {
+        self.deleted.contains(stream) && !self.written.contains(stream)
+    }
+
+    fn follow_request(&mut self, record: &Record) {
+        let kind = record.event_type.as_str();
+        if kind == "UpdateRequested" && self.is_missing(CHECKPOINT) {
+            self.requested_without_checkpoint.insert(record.stream.clone());
+        }
+        if kind == "UpdateRejected" && self.requested_without_checkpoint.contains(&record.stream) {
+            self.rejected_without_checkpoint.insert(record.id);
+        }
+        if ["WorkerAssigned", "UpdateRejected", "UpdateCancelled"].contains(&kind) {
+            self.served.insert(record.stream.clone());
+        }
     }
 
     /// Whether a stream's request needs an entry in the index, and has none yet.
@@ -59,6 +107,12 @@ impl Checker {
             } else {
                 self.access.locked.remove(subject);
             }
+
+            // A lock that follows a soft delete repeats its `$tb`.
+            if data == json!({ "$tb": DELETED }) {
+                self.access.deleted.insert(subject.to_owned());
+                self.access.written.remove(subject);
+            }
             return;
         }
 
@@ -70,15 +124,16 @@ impl Checker {
 
         if stream == "updateWorkerReserved" {
             self.access.listed.insert(named);
-        } else if stream == "updateWorkerNext" {
+        } else if stream == OFFER {
             self.access.offered.push(named);
         }
         self.access.written.insert(stream.to_owned());
+        self.access.follow_request(record);
     }
 
     /// `named` is the stream of the update that the record names.
     fn access_problem(&self, record: &Record, data: &Value, named: &str) -> Option<String> {
-        let AccessTruth { is_restricted, locked, listed, offered, written, .. } = &self.access;
+        let AccessTruth { is_restricted, locked, listed, offered, written, deleted, unaware, .. } = &self.access;
         let stream = record.stream.as_str();
         let intruder = INTRUDERS_UPDATE.to_string();
 
@@ -92,17 +147,19 @@ impl Checker {
             return Some("an ID without a request is listed".into());
         }
 
-        if stream == "updateWorkerNext" {
+        if stream == OFFER {
             if *is_restricted && !locked.contains(named) {
                 return Some("an ID without a lock is on offer".into());
             }
-            if offered.last().is_some_and(|last| written.contains(last) && !listed.contains(last)) {
+            let is_used = offered.last().is_some_and(|last| written.contains(last) && !listed.contains(last));
+            if is_used && !self.access.is_missing(OFFER) {
                 return Some("a used offer is replaced before it is listed".into());
             }
         }
 
         let is_intruders = stream == INTRUDERS_HEARTBEATS || stream.ends_with(&intruder);
-        if *is_restricted && !is_intruders && !locked.contains(stream) {
+        let missed_a_deletion = deleted.contains(stream) && unaware.contains(&record.id);
+        if *is_restricted && !is_intruders && !missed_a_deletion && !locked.contains(stream) {
             return Some(format!("{} is written to a stream without a lock", record.event_type));
         }
         None
@@ -111,7 +168,8 @@ impl Checker {
     /// Checks the end of a run in which a standing worker can use the event store.
     pub fn check_offer(&mut self, now: Duration) {
         let is_unused = self.access.offered.last().is_some_and(|offer| !self.access.written.contains(offer));
-        if self.access.has_users && !is_unused {
+        // A worker takes a minute to notice a deleted offer, and the run may end sooner.
+        if self.access.has_users && !is_unused && !self.access.is_missing(OFFER) {
             self.violation("access", now, "no unused ID is on offer".into());
         }
     }

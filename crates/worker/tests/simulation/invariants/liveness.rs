@@ -270,7 +270,7 @@ impl Checker {
             }
             // The rule `name` judges it.
             Some("otherName") => true,
-            Some("storeOpen") => self.access.is_open(),
+            Some("storeOpen") => self.access.is_open() || self.access.may_have_lacked_the_checkpoint(entry.id),
             Some("votersDiffer") => {
                 (0..self.voters).any(|n| self.hazard_since(Hazard::ClusterSize(n), self.sent_at(entry)).is_some())
             }

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use super::{FaultyPorts, WorkerProcess};
 use crate::bugs::Bug;
 use crate::invariants::{StoreRequest, who};
+use crate::restriction::{ACCESS, CHECKPOINT, OFFER};
 use crate::scenario::{FaultKind, Side, Site};
 
 /// The event store client's timeout for one request.
@@ -57,9 +58,10 @@ impl FaultyPorts {
 
     /// Whether an append to this stream is a [`Site::Append`], at which the worker can crash.
     fn is_fault_site(stream: &StreamName) -> bool {
-        let prefixes = ["clusterUpdate-", "updatedCluster-", "$$updateWorkerReserved"];
-        let names = ["updateWorkerAccess", "updateWorkerCheckpoint", "updateWorkerReserved", "updateWorkerNext"];
-        prefixes.iter().any(|prefix| stream.as_str().starts_with(prefix)) || names.contains(&stream.as_str())
+        let prefixes = ["clusterUpdate-", "updatedCluster-"];
+        let names = [ACCESS, CHECKPOINT, "updateWorkerReserved", OFFER];
+        let subject = stream.as_str().trim_start_matches("$$");
+        prefixes.iter().any(|prefix| stream.as_str().starts_with(prefix)) || names.contains(&subject)
     }
 
     /// If a fault affects this read, waits for as long as it takes to fail, and returns its error.
@@ -97,6 +99,7 @@ impl FaultyPorts {
         let now = self.shared.cluster.with(|w| w.now());
         self.shared
             .checker(|c| events.iter().for_each(|e| c.sends(e.id, &e.event_type, self.process.incarnation, now)));
+        self.shared.checker(|c| c.access.sends(stream.as_str(), expected, &events));
 
         // Faults that keep the append from arriving.
         if self.process.is_cut(Side::Store) {

@@ -212,6 +212,8 @@ impl Setup {
             s.acts.insert(0, (Duration::ZERO, Act::IntruderBeats));
             s.cued.push(after_second_node(0, Act::IntruderRequests));
             s.cued.push(after_second_node(0, Act::ClientUsesTheOffer));
+            s.cued.push(after_second_node(1, Act::AdminDeletes(crate::restriction::CHECKPOINT)));
+            s.cued.push(after_second_node(2, Act::AdminDeletes(crate::restriction::OFFER)));
         }
 
         if self.steps {

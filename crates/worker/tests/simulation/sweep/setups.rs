@@ -125,7 +125,8 @@ pub struct Setup {
     pub unconfirmed: bool,
     /// Whether an operator stops all instances at the crash, and starts them again later.
     pub stopped: bool,
-    /// Whether the first write restricts the event store, an intruder tries to take part, and another client uses the offer.
+    /// Whether the first write restricts the event store, an intruder tries to take part, another client uses the offer,
+    /// and an admin deletes the checkpoint and the offer.
     pub restricted: bool,
     /// Whether the event store has users, and stays open.
     pub open: bool,

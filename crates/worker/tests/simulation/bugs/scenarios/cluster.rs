@@ -195,3 +195,11 @@ pub fn intruder_requests(seed: u64) -> Scenario {
     s.acts.push((10 * SECOND, Act::IntruderRequests));
     s
 }
+
+pub fn checkpoint_and_offer_are_deleted(seed: u64) -> Scenario {
+    let mut s = requesting(seed, json!({ "dwellSeconds": 30 }));
+    s.is_restricted = true;
+    s.acts.push((10 * SECOND, Act::AdminDeletes(crate::restriction::CHECKPOINT)));
+    s.acts.push((10 * SECOND, Act::AdminDeletes(crate::restriction::OFFER)));
+    s
+}
