@@ -1251,14 +1251,15 @@ impl WorkerSetup {
 
     fn ports(&self, process: Arc<WorkerProcess>) -> FaultyPorts {
         let connects_at = self.created + self.scenario.probe_blocked_for;
+        let log = match self.shared.bug {
+            Some(Bug::OverlooksTheRestriction) => self.store.event_log(),
+            Some(_) | None => operators_log(&self.scenario, &self.store),
+        };
         FaultyPorts {
             shared: self.shared.clone(),
             process,
             may_start: self.scenario.may_not_start != Some(self.slot),
-            log: match self.shared.bug {
-                Some(Bug::OverlooksTheRestriction) => self.store.event_log(),
-                Some(_) | None => operators_log(&self.scenario, &self.store),
-            },
+            log: Arc::new(restriction::FailingInfo { log, until: Instant::now() + self.scenario.info_fails_for }),
             admin: self.cluster.cluster_admin(),
             fleet: self.cluster.fleet(),
             client: Arc::new(ProbeClient { connects_at, inner: operators_log(&self.scenario, &self.cluster) }),

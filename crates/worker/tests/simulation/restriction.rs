@@ -13,7 +13,7 @@ use esdb_rollout_sim::world::{Random, SimWorld};
 use esdb_rollout_store::protection::{StoreTerms, protect};
 use esdb_rollout_store::requests::submit;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use crate::scenario::{Act, Scenario};
@@ -31,6 +31,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Gives some seeds users, or with `ESDB_ROLLOUT_RESTRICTED` all.
 pub fn draw(s: &mut Scenario) {
+    let mut info = Random::named(s.seed, "failing info");
+    if info.percent(10) {
+        s.info_fails_for = info.millis(0, 20_000);
+    }
+
     let mut r = Random::named(s.seed, "restriction");
     let is_drawn = r.percent(25) || std::env::var_os("ESDB_ROLLOUT_RESTRICTED").is_some();
     if !is_drawn {
@@ -131,6 +136,26 @@ impl LogWrapper for StaleReads {
     async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
         let last = self.log.read_last(stream).await?;
         Ok(if self.is_stale(stream) { None } else { last })
+    }
+}
+
+/// A client with a login and without TLS, whose `/info` fails until this time.
+pub struct FailingInfo {
+    pub log: Arc<dyn EventLog>,
+    pub until: Instant,
+}
+
+impl LogWrapper for FailingInfo {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.log
+    }
+
+    fn assumes_users(&self) -> bool {
+        Instant::now() < self.until
+    }
+
+    async fn has_users(&self) -> bool {
+        Instant::now() < self.until || self.log.has_users().await
     }
 }
 

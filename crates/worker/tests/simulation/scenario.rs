@@ -348,6 +348,8 @@ pub struct Scenario {
     pub is_restricted: bool,
     /// Whether that event store has a history instead, so that workers reject every request.
     pub is_open: bool,
+    /// How long each worker assumes users, because the event store's `/info` fails.
+    pub info_fails_for: Duration,
     /// The members in the plan of another name in the event store.
     pub other_name: Option<crate::other_name::Members>,
     /// The operator who repeats `rollback`.
@@ -454,6 +456,7 @@ impl Scenario {
             groups: None,
             is_restricted: false,
             is_open: false,
+            info_fails_for: Duration::ZERO,
             other_name: None,
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
@@ -557,11 +560,6 @@ impl Scenario {
         crate::losses::draw_formatting(&mut s);
         crate::losses::draw_deletion(&mut s);
         s
-    }
-
-    /// Whether the seed may have the faults that earlier seeds were published without.
-    pub fn is_a_later_seed(&self) -> bool {
-        self.seed >= 200_000_000
     }
 
     /// Starts with the first node down, and supersedes the update when its data cannot be verified.
@@ -691,7 +689,7 @@ fn draw_server(s: &mut Scenario) {
     }
 }
 
-/// Cuts the licensed nodes of some later seeds off from the vendor. `ESDB_ROLLOUT_NO_VENDOR` does that in all seeds.
+/// Cuts the licensed nodes of some seeds off from the vendor. `ESDB_ROLLOUT_NO_VENDOR` does that in all seeds.
 fn draw_license_server(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "license server");
     let is_forced = std::env::var_os("ESDB_ROLLOUT_NO_VENDOR").is_some();
@@ -700,7 +698,7 @@ fn draw_license_server(s: &mut Scenario) {
         s.licensed_vcpus.get_or_insert(64);
     }
 
-    let is_drawn = r.percent(25) && s.is_a_later_seed() && s.licensed_vcpus.is_some();
+    let is_drawn = r.percent(25) && s.licensed_vcpus.is_some();
     if is_drawn || is_forced {
         s.license_server = if r.percent(75) { LicenseServer::Lost } else { LicenseServer::NeverReached };
         s.steered = true;

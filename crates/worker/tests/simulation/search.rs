@@ -119,7 +119,12 @@ fn one_seed() {
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn the_same_seed_gives_the_same_bytes() {
-    for seed in [3, 17, 40, 41, 42, 200_000_003] {
+    let mut scenarios = (1..=DEFAULT_SEEDS).map(Scenario::drawn);
+    let with_users = scenarios.clone().find(|s| s.is_restricted).expect("a default seed has users");
+    let has_booking = |s: &Scenario| s.all_acts().any(|act| matches!(act, crate::scenario::Act::Booking(_)));
+    let with_booking = scenarios.find(has_booking).expect("a default seed has a booking");
+
+    for seed in [3, 17, 40, 41, with_users.seed, with_booking.seed] {
         let one = play(&Scenario::drawn(seed), None);
         let other = play(&Scenario::drawn(seed), None);
 

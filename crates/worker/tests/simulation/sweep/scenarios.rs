@@ -203,6 +203,9 @@ impl Setup {
             s.waivers.push(crate::other_name::CHECK);
         }
 
+        if self.assumed {
+            s.info_fails_for = Duration::from_secs(10);
+        }
         if self.open {
             s.is_restricted = true;
             s.is_open = true;

@@ -130,6 +130,8 @@ pub struct Setup {
     pub restricted: bool,
     /// Whether the event store has users, and stays open.
     pub open: bool,
+    /// Whether each worker assumes users at first.
+    pub assumed: bool,
     /// Whether the event store has a plan of the cluster under another name.
     pub renamed: bool,
     /// Whether the request waives that.
@@ -223,6 +225,7 @@ impl Setup {
             stopped,
             restricted,
             open,
+            assumed,
             renamed,
             waived,
             forgotten,
@@ -261,6 +264,7 @@ impl Setup {
             (stopped, "+stopped"),
             (restricted, "+restricted"),
             (open, "+open"),
+            (assumed, "+assumed"),
             (renamed, "+renamed"),
             (waived, "+waived"),
             (forgotten, "+forgotten"),
@@ -431,6 +435,7 @@ fn rare_setups() -> Vec<Setup> {
         Setup { restricted: true, probe: true, ..resize },
         Setup { restricted: true, apply, ..resize },
         Setup { open: true, ..resize },
+        Setup { assumed: true, ..resize },
         Setup { forgotten: true, ..resize },
         Setup { forgotten: true, operation: Operation::Upgrade, apply, ..resize },
         Setup { replacing: true, operation: Operation::Upgrade, ..resize },
