@@ -13,7 +13,7 @@ pub const CHECK: &str = "otherName";
 
 const NAME: &str = "eventstore-prod";
 
-const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xabc0_4000));
+const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xabc0_7e00));
 
 /// What the other name's plan has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
