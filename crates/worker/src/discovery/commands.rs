@@ -160,7 +160,8 @@ impl PendingCommand {
         let mut announced = self.announced.subscribe();
         loop {
             self.at = self.at.max(*announced.borrow_and_update());
-            let processed = self.respond_or_admit(worker).await;
+            // Unboxed, this large future would be part of every caller's stack frame.
+            let processed = Box::pin(self.respond_or_admit(worker)).await;
             let now = worker.clock.now();
             // After an outage, a node may be behind or deny access again for a moment.
             if matches!(processed, Ok(_) | Err(StoreFailure::Unavailable(_))) {
