@@ -41,7 +41,7 @@ const LAYERS: &[Layer] = &[
     pure("views", &["domain", "event", "plan", "lifecycle", "update", "lease", "foreground"]),
     layer("ports", &["domain", "lifecycle::action"]),
     layer("codec", &["domain", "event", "plan", "lifecycle", "update", "lease", "ports"]),
-    layer("store", &["domain", "event", "lifecycle", "update", "lease", "views", "codec", "ports"]),
+    layer("store", &["domain", "event", "plan", "lifecycle", "update", "lease", "views", "codec", "ports"]),
     layer(
         "worker",
         &["domain", "event", "plan", "lifecycle", "update", "lease", "foreground", "views", "codec", "ports", "store"],
