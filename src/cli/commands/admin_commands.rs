@@ -36,7 +36,7 @@ requires admin credentials (--credentials-file) for this command only.
 Unlike `init --worker-user`, this command also changes the default ACL in $settings. Every update has a new stream, and
 ACLs have no patterns. If the default ACL denies the user, it is therefore allowed to read and write every ordinary
 stream without its own ACL, including the streams of applications and their metadata. To avoid that, add the user to
-a group that the default ACL admits, or use a separate event store or stream policies.
+a group that the default ACL admits and gives $mw, or use a separate event store or stream policies.
 
 With stream policies, the user gets access only to this program's streams and the results of scavenges.
 

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use crate::app::access::{Need, check};
 use crate::app::failure::Failure;
+use crate::app::poll::store_terms;
 use crate::cli::output::advice::Denial;
 use crate::cli::output::print::note;
-use crate::cli::wire::credentials;
+use crate::cli::wire::{Adapters, credentials};
 use crate::codec::access::Method;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
@@ -99,7 +100,7 @@ pub(crate) async fn warning(config: &Config, log: &EventStoreLog) -> Option<Stri
     // `doctor` reports a failed read.
     for cluster in config.clusters.keys() {
         let protection = Protection::read(log, cluster).await.ok()?;
-        if let Some(reason) = protection.refusal(cluster, config.store_terms(cluster)) {
+        if let Some(reason) = protection.refusal(cluster, store_terms(config, Some(&Adapters), cluster).await) {
             return Some(format!("warning: no new update runs, because {}; {}", reason.found, reason.remedy));
         }
     }
