@@ -218,6 +218,8 @@ pub enum Bug {
     IgnoresTheStartLimit,
     /// Takes an emergency resize for one that was requested before the booking.
     OverwritesALaterResize,
+    /// Takes a rollback for a new resize, so that it does not compare the types after a deletion.
+    OverwritesADeletedResize,
 }
 
 impl Bug {
@@ -328,5 +330,6 @@ impl Bug {
         (Bug::AdmitsABookingEarly, "booked"),
         (Bug::IgnoresTheStartLimit, "start limit"),
         (Bug::OverwritesALaterResize, "later resize"),
+        (Bug::OverwritesADeletedResize, "later resize"),
     ];
 }

@@ -189,6 +189,8 @@ pub struct Checker {
     /// How far the event store's log has been read.
     read_to: usize,
     pub histories: BTreeMap<Uuid, Vec<Entry>>,
+    /// Those of them that the event store no longer has.
+    pub deleted_histories: Vec<Uuid>,
     pub admissions: Vec<(String, Uuid)>,
     /// The active update, according to the committed events.
     pub active: Option<Uuid>,
@@ -299,6 +301,7 @@ impl Checker {
             addresses: (0..count).map(|n| world.address(n).to_string()).collect(),
             read_to: 0,
             histories: BTreeMap::new(),
+            deleted_histories: Vec::new(),
             admissions: Vec::new(),
             active: None,
             sent: BTreeMap::new(),

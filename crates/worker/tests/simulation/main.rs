@@ -9,6 +9,7 @@ mod bookings;
 mod bugs;
 mod canary;
 mod commands;
+mod deleted_resize;
 mod denials;
 mod denied_peers;
 mod exhaustive;

@@ -29,6 +29,7 @@ use uuid::Uuid;
 use crate::apply::{self, Launch};
 use crate::bugs::Bug;
 use crate::canary::ProbeClient;
+use crate::deleted_resize::Operators;
 use crate::incidents::IncidentCheck;
 use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::lasting;
@@ -291,6 +292,7 @@ impl Play {
         let mut incidents = IncidentCheck::default();
         let mut on_call = OnCall::of(&self.scenario);
         let mut undoer = Undoer::of(&self.scenario, self.update, self.shared.bug);
+        let mut deleters = Operators::of(&self.scenario, self.update);
         loop {
             while let Some((at, act)) = acts.get(next_act)
                 && self.began + *at <= tick
@@ -339,7 +341,17 @@ impl Play {
                 self.let_undoer_act(undoer);
             }
 
-            if were_commands_stored && self.ended() && undoer.as_ref().is_none_or(Undoer::is_done) {
+            if let Some(deleters) = &mut deleters
+                && were_commands_stored
+                && self.ended()
+            {
+                let appends = self.shared.observe(|c, w| deleters.act(c, &self.shared.store, w.now()));
+                appends.into_iter().for_each(|append| self.send(append));
+            }
+
+            let are_operators_done =
+                undoer.as_ref().is_none_or(Undoer::is_done) && deleters.as_ref().is_none_or(Operators::are_done);
+            if were_commands_stored && self.ended() && are_operators_done {
                 let has_requests_left = on_call.as_ref().is_some_and(OnCall::has_requests_left);
                 if self.healed && !has_requests_left {
                     break;

@@ -354,6 +354,8 @@ pub struct Scenario {
     pub other_name: Option<crate::other_name::Members>,
     /// The operator who repeats `rollback`.
     pub undo: Option<crate::undo::Undo>,
+    /// Whether the resize is rolled back or retried after a later one, whose history is deleted.
+    pub has_deleted_resize: bool,
     /// Whether options or operator commands may change the course of the update.
     pub steered: bool,
     pub first_answer_timeout: Duration,
@@ -445,6 +447,7 @@ impl Scenario {
             operator: None,
             on_call_after: None,
             undo: None,
+            has_deleted_resize: false,
             steered: false,
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
             wire: Wire::default(),
@@ -559,6 +562,7 @@ impl Scenario {
         crate::maintenance::draw_timeout(&mut s);
         crate::losses::draw_formatting(&mut s);
         crate::losses::draw_deletion(&mut s);
+        crate::deleted_resize::draw(&mut s);
         s
     }
 

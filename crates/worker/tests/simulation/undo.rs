@@ -93,8 +93,8 @@ pub fn with_recent<T>(c: &Checker, query: impl FnOnce(Recent<'_>) -> T) -> T {
     let mut folded = Vec::new();
     for (id, history) in &c.histories {
         let mut update = Update::default();
-        for entry in history {
-            update.evolve(&entry.decode(*id));
+        if !c.deleted_histories.contains(id) {
+            history.iter().for_each(|entry| update.evolve(&entry.decode(*id)));
         }
         folded.push((history.first().map(|request| request.at), UpdateId(*id), update));
     }

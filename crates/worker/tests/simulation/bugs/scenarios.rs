@@ -91,6 +91,7 @@ impl Bug {
             Bug::ReversesItsUndo => steering::repeated_rollback(seed),
             Bug::AdmitsABookingEarly | Bug::IgnoresTheStartLimit => steering::booked_weekend(seed),
             Bug::OverwritesALaterResize => steering::emergency_after_a_booking(seed),
+            Bug::OverwritesADeletedResize => steering::rollback_after_a_deleted_resize(seed),
             Bug::IgnoresTheDwellTime => steering::dwell_time(seed),
             Bug::IgnoresTheFreeze => steering::freeze(seed),
             Bug::IgnoresTheWriteGap => steering::write_gap(seed),

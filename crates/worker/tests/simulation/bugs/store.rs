@@ -52,6 +52,7 @@ impl Bug {
             Bug::IgnoresTheStartLimit if request.get("startWithinSeconds").is_some() => {
                 request["startWithinSeconds"] = json!(1_000_000);
             }
+            Bug::OverwritesADeletedResize => remove_option(request, "rollbackOf"),
             Bug::DoesNotHold => remove_option(request, "onFailure"),
             Bug::IgnoresTheDwellTime => remove_option(request, "dwellSeconds"),
             Bug::IgnoresTheWriteGap => remove_option(request, "probe"),

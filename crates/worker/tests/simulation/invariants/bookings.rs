@@ -7,6 +7,8 @@ use jiff::{SignedDuration, Timestamp};
 use uuid::Uuid;
 
 use super::{Checker, Entry, START, has_event, short};
+use crate::deleted_resize::{DELETED, FOLLOW_UP};
+use crate::undo::SECOND_TYPE;
 
 const DEFAULT_LIMIT: SignedDuration = SignedDuration::from_hours(24);
 
@@ -69,6 +71,9 @@ impl Checker {
         if entry.revision == 0 {
             self.bookings.requested.push(update);
         }
+        if let Some(fault) = self.overwritten_deleted_resize(w, update, entry) {
+            self.violation("later resize", w.now(), fault);
+        }
         if !is_booking(&self.histories[&update][0]) {
             return;
         }
@@ -123,5 +128,17 @@ impl Checker {
         let is_overwritten =
             last.to == w.instance_type(n) && last.to != first.from && last.to != request.text("targetInstanceType");
         is_overwritten.then(|| format!("{} has {} from the later {}", self.names[n], last.to, short(last.update)))
+    }
+
+    /// The follow-up of an earlier resize changes no instance that still has the type which a deleted one gave it.
+    fn overwritten_deleted_resize(&self, w: &World, update: Uuid, entry: &Entry) -> Option<String> {
+        if update != FOLLOW_UP || entry.kind != "TypeModificationRequested" {
+            return None;
+        }
+
+        let n = self.node_of(entry)?;
+        let change = self.bookings.changes.iter().find(|change| change.update == DELETED && change.node == n)?;
+        let is_overwritten = change.to == SECOND_TYPE && w.instance_type(n) == SECOND_TYPE;
+        is_overwritten.then(|| format!("{} has {SECOND_TYPE} from the deleted {}", self.names[n], short(DELETED)))
     }
 }

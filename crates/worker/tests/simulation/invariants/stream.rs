@@ -31,6 +31,10 @@ fn uuid_in(object: &Value, key: &str) -> Option<Uuid> {
     object[key].as_str()?.parse().ok()
 }
 
+fn update_of(stream: &str) -> Option<Uuid> {
+    stream.strip_prefix("clusterUpdate-")?.parse().ok()
+}
+
 impl Checker {
     /// Records that an event is sent to the event store.
     pub fn sends(&mut self, id: Uuid, kind: &str, who: Incarnation, at: Duration) {
@@ -51,6 +55,7 @@ impl Checker {
             // The checker keeps a history that an admin deletes.
             if record.event_type == "$streamDeleted" {
                 self.note(cluster.now(), format_args!("store {} is deleted", record.stream));
+                self.deleted_histories.extend(update_of(&record.stream));
                 continue;
             }
 
@@ -76,7 +81,7 @@ impl Checker {
             self.violation("S8", now, what);
         }
 
-        let Some(update) = record.stream.strip_prefix("clusterUpdate-").and_then(|id| id.parse::<Uuid>().ok()) else {
+        let Some(update) = update_of(&record.stream) else {
             let update = uuid_in(&data, "update").unwrap_or_default();
             let sent = self.sent.get(&record.id).map_or(now, |sent| sent.at);
             self.check_booked_admission(w, &record.event_type, update, sent);

@@ -41,6 +41,8 @@ impl Case {
             ensure(has_failed || !self.is_undisturbed(), played, "a failure with catchUpUnconfirmed")
         } else if setup.booked {
             self.check_bookings(played)
+        } else if setup.overtaken {
+            self.check_overtaken(played)
         } else if setup.undone {
             self.check_undo(played)
         } else if setup.mistaken {
@@ -157,6 +159,16 @@ impl Case {
             let mut reasons = played.histories.values().flatten().flat_map(|entry| entry.list("reasons"));
             ensure(reasons.any(|reason| reason["code"] == code), played, &format!("a rejection with {code}"))?;
         }
+        ensure(played.stops == [2, 2, 2], played, "two stops of each node")
+    }
+
+    fn check_overtaken(&self, played: &Played) -> Checked {
+        if self.is_steered() {
+            return Ok(());
+        }
+
+        let mut reasons = played.histories.values().flatten().flat_map(|entry| entry.list("reasons"));
+        ensure(reasons.any(|reason| reason["code"] == "overwritesLaterResize"), played, "a rejected rollback")?;
         ensure(played.stops == [2, 2, 2], played, "two stops of each node")
     }
 

@@ -128,6 +128,9 @@ impl Setup {
         if self.booked {
             crate::bookings::book_a_weekend(s);
         }
+        if self.overtaken {
+            crate::deleted_resize::add(s);
+        }
         if self.undone {
             s.undo = Some(Undo { times: 4, ..Undo::default() });
         }

@@ -104,6 +104,8 @@ pub struct Setup {
     pub refusals: Option<u32>,
     /// Whether an operator then types `rollback` several times.
     pub undone: bool,
+    /// Whether it is rolled back or retried after a later resize, whose history is deleted.
+    pub overtaken: bool,
     /// Whether the update is booked, and three more bookings follow.
     pub booked: bool,
     /// Whether the first of two workers is in another account, and each precondition in turn blocks the last node.
@@ -212,6 +214,7 @@ impl Setup {
             reverted,
             refusals,
             undone,
+            overtaken,
             booked,
             hazards,
             denial,
@@ -254,6 +257,7 @@ impl Setup {
             (starting, "+starting"),
             (reverted, "+reverted"),
             (undone, "+undone"),
+            (overtaken, "+overtaken"),
             (booked, "+booked"),
             (hazards, "+hazards"),
             (sleeps, "+sleeps"),
@@ -416,6 +420,7 @@ fn rare_setups() -> Vec<Setup> {
         Setup { sleeps: true, operation: Operation::Scavenge, ..resize },
         Setup { sleeps: true, operation: Operation::Patch, ..resize },
         Setup { undone: true, ..resize },
+        Setup { overtaken: true, ..resize },
         Setup { steps: true, hooks: true, capacity: true, group: true, ..resize },
         Setup { steps: true, canary, apply, ..resize },
         Setup { refusals: Some(1), hooks: true, capacity: true, group: true, ..resize },

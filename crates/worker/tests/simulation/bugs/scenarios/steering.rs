@@ -44,6 +44,12 @@ pub fn emergency_after_a_booking(seed: u64) -> Scenario {
     s
 }
 
+pub fn rollback_after_a_deleted_resize(seed: u64) -> Scenario {
+    let mut s = Scenario::calm(seed);
+    crate::deleted_resize::add(&mut s);
+    s
+}
+
 pub fn dwell_time(seed: u64) -> Scenario {
     requesting(seed, json!({ "dwellSeconds": 20 }))
 }
