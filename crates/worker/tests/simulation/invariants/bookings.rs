@@ -137,8 +137,13 @@ impl Checker {
         }
 
         let n = self.node_of(entry)?;
-        let change = self.bookings.changes.iter().find(|change| change.update == DELETED && change.node == n)?;
-        let is_overwritten = change.to == SECOND_TYPE && w.instance_type(n) == SECOND_TYPE;
-        is_overwritten.then(|| format!("{} has {SECOND_TYPE} from the deleted {}", self.names[n], short(DELETED)))
+        self.has_type_of_deleted_resize(w, n)
+            .then(|| format!("{} has {SECOND_TYPE} from the deleted {}", self.names[n], short(DELETED)))
+    }
+
+    pub(super) fn has_type_of_deleted_resize(&self, w: &World, n: usize) -> bool {
+        let is_its_change =
+            |change: &TypeChange| change.update == DELETED && change.node == n && change.to == SECOND_TYPE;
+        w.instance_type(n) == SECOND_TYPE && self.bookings.changes.iter().any(is_its_change)
     }
 }
