@@ -262,8 +262,10 @@ impl Play {
             self.began = Instant::now();
         }
         self.shared.checker(|c| c.access.has_users = self.scenario.is_restricted);
-        if self.scenario.is_open {
-            restriction::leave_open(&*self.store.event_log()).await;
+        // With assumed users, a worker's first write would ignore the earlier requests, as it does with real ones.
+        let only_assumes_users = !self.scenario.is_restricted && !self.scenario.info_fails_for.is_zero();
+        if self.scenario.is_open || only_assumes_users {
+            restriction::initialise_without_locks(&*self.store.event_log()).await;
             self.began = Instant::now();
         }
         if let Some(members) = self.scenario.other_name {

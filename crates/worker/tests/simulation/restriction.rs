@@ -83,7 +83,7 @@ pub async fn append(log: &dyn EventLog, stream: &str, event_type: &str, data: Va
 }
 
 /// Initialises the event store without a restriction, as an earlier release did.
-pub async fn leave_open(log: &dyn EventLog) {
+pub async fn initialise_without_locks(log: &dyn EventLog) {
     append(log, CHECKPOINT, "CheckpointMoved", json!(CheckpointMoved::default())).await;
 }
 
