@@ -109,7 +109,8 @@ fn roles<'a>(metadata: &'a Value, permission: &str) -> Option<BTreeSet<&'a str>>
 
 /// Whether only operators can change the stream. The lock may be narrower than ours, and exclude some of them.
 pub fn is_locked(metadata: &Value) -> bool {
-    let (Some(fields), Some(acl)) = (metadata.as_object(), metadata["$acl"].as_object()) else { return false };
+    let Some(fields) = metadata.as_object() else { return false };
+    let Some(acl) = metadata["$acl"].as_object() else { return false };
     let is_valid = fields.iter().all(|(key, value)| is_valid_field(key, value))
         && acl.iter().all(|(permission, roles)| is_valid_permission(permission, roles));
 
