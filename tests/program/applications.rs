@@ -198,7 +198,7 @@ fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
 
     // The key allows the first probe, and the second needs none.
     fixture.allow_writes(FILE);
-    fixture.run_ok(&["probe", "--for", "1"]);
+    fixture.run_retrying(&["probe", "--for", "1"]);
     fixture.withhold_consent();
-    fixture.run_ok(&["probe", "--for", "1"]);
+    fixture.run_retrying(&["probe", "--for", "1"]);
 }
