@@ -195,7 +195,9 @@ impl Checker {
     /// unused.
     fn check_capacity(&mut self, w: &World, history: &[Entry], n: usize, call: &Call) {
         let Call::StopInstance { instance } = call else { return };
-        let reserves = history.first().is_some_and(|request| request.text("strategy").contains("WithCapacity"));
+        let reserves = history.first().is_some_and(|request| {
+            request.data["holdCapacity"] == true || request.text("strategy").contains("WithCapacity")
+        });
         let is_repeated_stop = since_selection(history).any(|e| e.kind == "InstanceStarted");
         if !reserves || is_repeated_stop {
             return;
