@@ -128,7 +128,7 @@ impl Resolved {
     /// Warns that a new update applies a change again that was rolled back.
     pub fn caveat(&self, follow_up: &FollowUp) -> Option<&'static str> {
         if self.rolls_back_subject(follow_up) {
-            let is_undo = self.subject.history.update().spec().rolls_back.is_some();
+            let is_undo = self.subject.history.update().spec().rollback_of.is_some();
             return is_undo.then_some("That update is itself a rollback, so this applies what it undid again.");
         }
         self.is_rolled_back().then_some("That update was ROLLED BACK, and the retry applies it again.")
@@ -147,7 +147,7 @@ impl Resolved {
     }
 
     fn rolls_back_subject(&self, follow_up: &FollowUp) -> bool {
-        follow_up.request.spec.rolls_back == Some(self.subject.update)
+        follow_up.request.spec.rollback_of == Some(self.subject.update)
     }
 
     fn is_rolled_back(&self) -> bool {

@@ -100,7 +100,7 @@ impl PlannedFollowUp<'_> {
         let request = &self.follow_up.request;
         let mut supersedes = request.supersedes;
         let mut needs_a_waiver = false;
-        let is_retry = self.follow_up.request.spec.rolls_back.is_none();
+        let is_retry = self.follow_up.request.spec.rollback_of.is_none();
         for refusal in refusals {
             let advises_a_waiver = ADVISES_A_WAIVER.contains(&refusal.code.as_str());
             if refusal.code == reason::CLUSTER_BUSY {

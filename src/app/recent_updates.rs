@@ -36,7 +36,7 @@ pub(super) async fn read(
     }
 
     if named.is_none() {
-        let undone = Vec::from_iter(updates.iter().filter_map(|tracked| tracked.history.update().spec().rolls_back));
+        let undone = Vec::from_iter(updates.iter().filter_map(|tracked| tracked.history.update().spec().rollback_of));
         for update in undone {
             if updates.iter().all(|known| known.update != update) {
                 let tracked = Tracked::read_if_any(log, clock, update).await?;

@@ -8,7 +8,7 @@ use crate::app::names::cluster_or_only;
 use crate::codec::{ParsedRequest, read_meant};
 use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision};
-use crate::event::fields::{ARTICLE_NAMES, FIELDS, UnusedField};
+use crate::event::fields::{UnusedField, article_names, offered_fields};
 use crate::event::window::with_short_names;
 use crate::event::{CheckWaived, UpdateRequested};
 use crate::views::article;
@@ -40,6 +40,11 @@ impl Waived {
 
 /// The fields of a request document that become [`CheckWaived`] events, and are no part of the request itself.
 const WAIVER_FIELDS: &[&str] = &["waive", "waiveUntil"];
+
+/// Lists the fields that a request document may have.
+pub(crate) fn document_fields() -> String {
+    format!("{}, {}", offered_fields().join(", "), WAIVER_FIELDS.join(", "))
+}
 
 /// The values of [`WAIVER_FIELDS`].
 pub(crate) struct DocumentWaivers {
@@ -155,7 +160,7 @@ pub(crate) fn from_document(
     require_no_unused_fields(&unused)?;
 
     // `rollbackOf` exempts an update from a change freeze, so a copied request must not carry it.
-    if let Some(undone) = request.spec.rolls_back {
+    if let Some(undone) = request.spec.rollback_of {
         return Err(refuse_document(
             "only a rollback sets `rollbackOf`".into(),
             format!("remove it, or run: `esdb-rollout rollback {undone}`"),
@@ -175,11 +180,7 @@ fn require_no_unused_fields(unused: &[UnusedField]) -> Result<(), Failure> {
 
     let Some(UnusedField { path, .. }) = unused.first() else { return Ok(()) };
     let is_nested = path.contains('.');
-    let valid = if is_nested {
-        String::new()
-    } else {
-        format!(". Valid fields: {}", [FIELDS, WAIVER_FIELDS].concat().join(", "))
-    };
+    let valid = if is_nested { String::new() } else { format!(". Valid fields: {}", document_fields()) };
     Err(refuse_document(format!("unknown field `{path}`"), format!("correct or remove it{valid}")))
 }
 
@@ -190,27 +191,29 @@ fn refuse_document(found: String, remedy: String) -> Failure {
 /// Replaces the article's fields with a request's, and keeps all others. `nodes` overrides the selection that
 /// `EventStoreNodeUpdates` implies, as `--nodes` does.
 fn convert_article_fields(document: &mut Value) -> Result<(), String> {
-    for (article, own) in ARTICLE_NAMES {
-        let article_value = &document[article];
-        let own_value = &document[own];
-        let is_repeated = article_value == own_value && !article_value.is_number();
-        if !article_value.is_null() && !own_value.is_null() && !is_repeated {
+    let mut article_fields = Map::new();
+    for (article, own) in article_names() {
+        let value = document.as_object_mut().and_then(|fields| fields.remove(&article)).unwrap_or_default();
+        if value.is_null() {
+            continue;
+        }
+
+        let is_repeated = value == document[&own] && !value.is_number();
+        if !document[&own].is_null() && !is_repeated {
             return Err(format!("`{article}` and `{own}` are the same option, so only one may be set"));
         }
-    }
-
-    let spec = article::take_spec(document)?;
-    let mut article_fields = Map::new();
-    if let Some(fields) = document.as_object_mut() {
-        for name in ARTICLE_NAMES.iter().map(|(article, _)| *article).chain(["ClusterUpdateStatus"]) {
-            if let Some((name, value)) = fields.remove_entry(name) {
-                article_fields.insert(name, value);
-            }
+        if article::Input::FIELDS.contains(&article.as_str()) {
+            article_fields.insert(article, value);
+        } else {
+            document[&own] = value;
         }
+    }
+    if let Some(fields) = document.as_object_mut() {
+        fields.remove("ClusterUpdateStatus");
     }
     let input: article::Input = read_meant(article_fields.into())?;
 
-    let converted = json!(input.into_request("".into(), spec));
+    let converted = json!(input.into_request("".into()));
     for (name, value) in converted.as_object().into_iter().flatten() {
         if document[name].is_null() {
             document[name] = value.clone();

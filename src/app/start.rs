@@ -9,11 +9,11 @@ use crate::app::append::{append_request, require_protection};
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::trust::is_operators;
-use crate::codec::{command_metadata, encode_command, event_data, put_members};
+use crate::codec::{ParsedRequest, command_metadata, encode_command, event_data, put_members};
 use crate::domain::ids::{Address, UpdateId};
 use crate::event::{Event, Reason};
 use crate::lifecycle::state::{End, State};
-use crate::ports::{Clock, ClusterAdmin, EventLog, NewEvent, ReadError};
+use crate::ports::{Clock, ClusterAdmin, EventLog, NewEvent, ReadError, StoredEvent};
 use crate::store::protection::StoreTerms;
 use crate::store::requests::list_if_equal;
 use crate::store::tracked::Tracked;
@@ -58,10 +58,27 @@ pub(crate) fn encode_request(
     let whole_submission = json!(data);
     let mut encoded = Vec::new();
     for (position, event) in events.iter().enumerate() {
-        let id = Uuid::new_v5(&update.0, format!("{position}\n{whole_submission}").as_bytes());
+        let id = event_id(update, position, &whole_submission);
         encoded.push(encode_command(event, id, metadata.clone()).map_err(Failure::other)?);
     }
     Ok(encoded)
+}
+
+fn event_id(update: UpdateId, position: usize, whole_submission: &Value) -> Uuid {
+    Uuid::new_v5(&update.0, format!("{position}\n{whole_submission}").as_bytes())
+}
+
+/// Whether the first event of `update` was stored for the same submission as `events`.
+pub(crate) fn is_repeated(update: UpdateId, first: &StoredEvent, events: &[NewEvent]) -> bool {
+    let Some((request, waivers)) = events.split_first() else { return false };
+    if request.id == first.id {
+        return true;
+    }
+
+    // An earlier release may have spelt the request differently. Its id still covers the waivers.
+    let parse = |data: &Value| ParsedRequest::read(data.clone()).map(|parsed| parsed.request);
+    let as_stored = std::iter::once(&first.data).chain(waivers.iter().map(|waiver| &waiver.data)).cloned();
+    parse(&first.data) == parse(&request.data) && first.id == event_id(update, 0, &as_stored.collect())
 }
 
 /// Requests an update under an unused id.

@@ -140,7 +140,7 @@ fn is_result_of(existing: &Tracked, subject: &Tracked, instruction: &Instruction
     }
 
     match instruction.verb {
-        Verb::Rollback { .. } => request.spec.rolls_back == Some(subject.update),
+        Verb::Rollback { .. } => request.spec.rollback_of == Some(subject.update),
         Verb::Retry(_) => {
             request.spec == original.spec.without_conditions()
                 && request.target_instance_type == original.target_instance_type

@@ -21,8 +21,8 @@ use crate::app::bookings::refuse_if_booked;
 use crate::app::deleted_id::refuse_if_deleted;
 use crate::app::failure::Failure;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
-use crate::app::start::list_if_repeated;
 use crate::app::start::{await_response, encode_request, gossiped_members, record_members, rejection};
+use crate::app::start::{is_repeated, list_if_repeated};
 use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::trust::is_operators;
 use crate::app::validation::validate;
@@ -170,7 +170,7 @@ pub(super) async fn response_if_repeated(
     let stored = server.log.read(&update.stream(), Revision(0), 1).await?;
     let Some(first) = stored.first() else { return Ok(None) };
 
-    if events.first().is_some_and(|event| event.id == first.id) {
+    if is_repeated(update, first, events) {
         // Any user can compute that event's id.
         let tracked = Tracked::read(&*server.log, &*server.clock, update).await.map_err(Failure::from)?;
         list_if_repeated(&tracked, submission, &*server.log, &*server.clock).await?;

@@ -231,7 +231,7 @@ fn history_list_and_watch_name_a_command_with_its_argument_and_probe() {
         if output != &list {
             assert!(row.contains("probe"), "{output}");
         }
-        assert!(!output.contains("WithProbe"), "{output}");
+        assert!(!output.contains("WithOptions"), "{output}");
         assert!(!output.to_lowercase().contains("restart"), "{output}");
     }
 }

@@ -24,7 +24,7 @@ use esdb_rollout::event::{
     Admission, AdmissionEvent, Event, Gate, PauseRequested, Release, RollbackRequested, UpdateCompleted,
     UpdateRequested,
 };
-use esdb_rollout::ports::Expected;
+use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::serve::{Access, beside};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::worker::{StartPoint, Stop, Worker};
@@ -574,6 +574,22 @@ async fn a_repeated_request_starts_one_update() {
         let (status, problem) = served.start_once(rig.update, &request).await;
         assert_eq!(status, expected_status, "{problem}, expected {expected_error}");
         assert_error_contains(&problem, expected_error);
+    }
+
+    // A request that an earlier release stored in another spelling is recognised too.
+    let earlier = UpdateId(Uuid::from_u128(0x5e11));
+    let data = json!({
+        "cluster": "prod", "strategy": "Ec2InstanceRestartWithConditions", "by": "ada",
+        "notBefore": "2098-01-01T00:00:00Z", "startWithinSeconds": 60.0,
+    });
+    let id = Uuid::new_v5(&earlier.0, format!("0\n{}", json!([data])).as_bytes());
+    let event = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    rig.log.append(&earlier.stream(), Expected::NoStream, vec![event]).await.unwrap();
+    served.token = Some(ADA);
+    for (limit, expected_status) in [(60, 201), (61, 409)] {
+        let request = json!({ "strategy": "Ec2InstanceRestart", "notBefore": "2098-01-01T00:00:00Z", "startWithinSeconds": limit });
+        let (status, response) = served.start_once(earlier, &request).await;
+        assert_eq!(status, expected_status, "{response}");
     }
 
     // Running a command requires its own permission.

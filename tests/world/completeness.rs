@@ -1,12 +1,12 @@
 //! Every option and every added event type is in each list and conversion that needs it. The compiler cannot check
 //! these.
 
-use esdb_rollout::cli::request::FROM_HELP;
+use esdb_rollout::cli::request::{RequestArgs, with_document};
+use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{Revision, UpdateId};
 use esdb_rollout::domain::time::Moment;
-use esdb_rollout::event::fields::{ARTICLE_NAMES, FIELDS};
 use esdb_rollout::ports::StoredEvent;
-use esdb_rollout::views::article::{status_document, take_spec};
+use esdb_rollout::views::article::status_document;
 use esdb_rollout::views::operation::options;
 use esdb_rollout::views::timeline::Line;
 use esdb_rollout_core::codec::decode;
@@ -39,13 +39,6 @@ fn request_with(spec: &Spec) -> Value {
     request
 }
 
-/// Only a rollback sets `rollbackOf`, so no document may have it.
-fn sample_for_a_document() -> Spec {
-    let mut spec = Spec::with_every_option();
-    spec.rolls_back = None;
-    spec
-}
-
 fn without(spec: &Spec, option: &str) -> Spec {
     let mut fields = json!(spec);
     fields.as_object_mut().unwrap().remove(option);
@@ -60,54 +53,29 @@ fn names(object: &Value) -> impl Iterator<Item = &str> {
 fn every_option_survives_a_stored_request() {
     let spec = Spec::with_every_option();
     let history = history_of("UpdateRequested", request_with(&spec));
-    assert_eq!(history.update().spec(), &spec, "see `Spec::put` and `Spec::take`");
+    assert_eq!(history.update().spec(), &spec);
 }
 
 /// An older worker ignores an unknown field, but rejects an unknown strategy. It may run a rollback as a plain resize.
 #[test]
 fn every_option_changes_the_name_of_the_strategy() {
-    let spec = Spec::with_every_option();
-    let strategy = &request_with(&spec)["strategy"];
-
-    // The conditions share a suffix.
-    for name in ["onlyFrom", "startWithinSeconds"] {
-        assert_eq!(&request_with(&without(&spec, name))["strategy"], strategy);
-    }
-    assert_ne!(&request_with(&spec.without_conditions())["strategy"], strategy);
-
-    for name in names(&json!(spec.without_conditions())).filter(|name| !["operation", "rollbackOf"].contains(name)) {
-        let other = request_with(&without(&spec, name));
-        assert_ne!(&other["strategy"], strategy, "`Spec::put` gives {name} no strategy name of its own");
-    }
-}
-
-#[test]
-fn every_field_of_a_request_is_offered() {
-    for name in names(&request_with(&sample_for_a_document())) {
-        assert!(FIELDS.contains(&name), "`FIELDS` lacks {name}");
-    }
-}
-
-#[test]
-fn the_help_names_every_field_that_is_offered() {
-    let words = Vec::from_iter(FROM_HELP.split(|c: char| !c.is_ascii_alphanumeric()));
-    for name in FIELDS {
-        assert!(words.contains(name), "`FROM_HELP` lacks {name}");
+    let sample = json!(Spec::with_every_option());
+    for name in names(&sample).filter(|name| !["operation", "rollbackOf"].contains(name)) {
+        let alone = serde_json::from_value(json!({ "operation": sample["operation"], name: sample[name] })).unwrap();
+        assert_eq!(request_with(&alone)["strategy"], "Ec2InstanceTypeUpdateWithOptions", "{name}");
     }
 }
 
 #[test]
 fn every_option_survives_the_status_document() {
-    // The conditions describe only how the update started.
-    let spec = sample_for_a_document().without_conditions();
-    let history = history_of("UpdateRequested", request_with(&spec));
+    let history = history_of("UpdateRequested", request_with(&Spec::with_every_option()));
     let mut document = json!(status_document(&history, Timestamp::UNIX_EPOCH));
+    document["cluster"] = "prod".into();
+    let submission = with_document(&RequestArgs::default(), Some(document), &Config::default()).unwrap();
 
-    // These two have no field in a request.
-    for name in names(&document).filter(|name| !["ClusterUpdateStatus", "HoldCapacity"].contains(name)) {
-        assert!(ARTICLE_NAMES.iter().any(|(article, _)| *article == name), "`ARTICLE_NAMES` lacks {name}");
-    }
-    assert_eq!(take_spec(&mut document), Ok(spec), "see `FullDocument` and `take_spec` in article.rs");
+    // The conditions describe only how the update started, and only a rollback sets `rollbackOf`.
+    let expected = Spec { rollback_of: None, ..Spec::with_every_option().without_conditions() };
+    assert_eq!(submission.request.spec, expected);
 }
 
 #[test]

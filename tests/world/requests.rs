@@ -99,7 +99,7 @@ async fn start_from(rig: &Rig, document: &Value, options: &str) -> Result<Value,
 
 /// Returns the fields of a stored request that form its spec.
 fn spec_of(request: &Value) -> Value {
-    let fields = ["strategy", "run", "scavenge", "probe", "canary", "rollbackOf"].into_iter();
+    let fields = ["strategy", "run", "scavenge", "holdCapacity", "probe", "canary", "rollbackOf"].into_iter();
     Value::Object(fields.filter_map(|field| Some((field.to_owned(), request.get(field)?.clone()))).collect())
 }
 
@@ -125,9 +125,9 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         (
             &reboot,
             "--strategy Ec2InstanceRestart --probe",
-            json!({ "strategy": "Ec2InstanceRestartWithProbe", "probe": gap(2.0) }),
+            json!({ "strategy": "Ec2InstanceRestartWithOptions", "probe": gap(2.0) }),
         ),
-        (&reboot, "--max-write-gap 9s", json!({ "strategy": "Ec2InstanceRebootWithProbe", "probe": gap(9.0) })),
+        (&reboot, "--max-write-gap 9s", json!({ "strategy": "Ec2InstanceRebootWithOptions", "probe": gap(9.0) })),
         (&scavenge, "--strategy Scavenge --threshold 7", threshold.clone()),
         (&scavenge, "--threshold 7", threshold),
         (
@@ -150,9 +150,13 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
             "--run other --argument c=4",
             json!({ "strategy": "Command", "run": run("other", json!({ "c": "4" })) }),
         ),
-        (&held, "--strategy Ec2InstanceRestart", json!({ "strategy": "Ec2InstanceRestartWithCapacity" })),
+        (
+            &held,
+            "--strategy Ec2InstanceRestart",
+            json!({ "strategy": "Ec2InstanceRestartWithOptions", "holdCapacity": true }),
+        ),
         (&held, "--strategy Ec2InstanceReboot", json!({ "strategy": "Ec2InstanceReboot" })),
-        (&held, "--strategy restart", json!({ "strategy": "Ec2InstanceRestartWithCapacity" })),
+        (&held, "--strategy restart", json!({ "strategy": "Ec2InstanceRestartWithOptions", "holdCapacity": true })),
         (&scavenge, "--strategy REBOOT", json!({ "strategy": "Ec2InstanceReboot" })),
         (&command, "--strategy scavenge", json!({ "strategy": "Scavenge", "scavenge": {} })),
         (&command, "--strategy resize --target-type m6i.xlarge", json!({ "strategy": "Ec2InstanceTypeUpdate" })),
@@ -172,7 +176,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         (json!({ "strategy": "Scavenge", "scavenge": { "threshold": -1 } }), "", "set `allChunks` to true"),
         (json!({ "targetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
         (json!({ "TargetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
-        (json!({ "UpdateStrategy": "Ec2InstanceRestart", "Run": { "command": "x" } }), "", "`Run` does not apply"),
+        (json!({ "UpdateStrategy": "Ec2InstanceRestart", "Run": { "command": "x" } }), "", "`run` requires `strategy`"),
         (json!({ "UpdateStrategy": "Command" }), "", "`run`"),
         (json!({ "targetInstanceType": "m6i.xlarge", "nodes": [] }), "", "`nodes` is empty"),
         (json!({ "UpdateStrategy": "Scavenge", "strategy": "Command" }), "", "`UpdateStrategy` and `strategy`"),
@@ -244,7 +248,7 @@ async fn replicas_together_is_refused_and_never_offered() {
     assert!(refused.to_string().contains("unsupportedField"), "{refused}");
 
     let unknown = start_from(&rig, &with("other"), "").await.unwrap_err().to_string();
-    for fields in [&unknown, esdb_rollout::cli::request::FROM_HELP] {
+    for fields in [&unknown, &esdb_rollout::cli::request::from_help()] {
         assert!(fields.contains("acceptDowntime"), "{fields}");
         assert!(!fields.contains("replicasTogether"), "{fields}");
     }
@@ -261,8 +265,8 @@ async fn a_status_document_continues_the_same_operation() {
             4.0,
         ),
         (json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20 } }), 36.0),
-        (json!({ "strategy": "Ec2InstanceRebootWithProbe", "probe": probe }), 4.0),
-        (json!({ "strategy": "Ec2InstanceRestartWithCapacity" }), 4.0),
+        (json!({ "strategy": "Ec2InstanceRebootWithOptions", "probe": probe }), 4.0),
+        (json!({ "strategy": "Ec2InstanceRestartWithOptions", "holdCapacity": true }), 4.0),
     ] {
         let (rig, _stop) = world(402).await;
         append(&rig, spec.clone()).await;
@@ -282,8 +286,7 @@ async fn a_status_document_continues_the_same_operation() {
 async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a_freeze() {
     capture_output();
     let (rig, _stop) = world(403).await;
-    let mut spec =
-        json!({ "strategy": "Ec2InstanceTypeUpdateWithCapacityWithProbe", "probe": { "maxWriteGapSeconds": 30.0 } });
+    let mut spec = json!({ "strategy": "Ec2InstanceTypeUpdateWithOptions", "holdCapacity": true, "probe": { "maxWriteGapSeconds": 30.0 } });
     let mut request = spec.clone();
     request["targetInstanceType"] = "m6i.xlarge".into();
     append(&rig, request).await;
@@ -317,7 +320,7 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
 async fn a_retry_and_a_status_document_keep_the_canary_and_a_rollback_drops_it() {
     capture_output();
     let (rig, _stop) = world(406).await;
-    let spec = json!({ "strategy": "Ec2InstanceTypeUpdateWithProbeWithCanary", "canary": { "seconds": 10.0 } });
+    let spec = json!({ "strategy": "Ec2InstanceTypeUpdateWithOptions", "probe": {}, "canary": { "seconds": 10.0 } });
     append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "canary": { "seconds": 10 } })).await;
     rig.until("NodeUpdated", 1).await;
     rig.append(CancelRequested::default().into(), 2).await;
@@ -332,7 +335,7 @@ async fn a_retry_and_a_status_document_keep_the_canary_and_a_rollback_drops_it()
     retried.until_end(LIMIT).await;
 
     rollback(same_update(&retried), &*rig.log, &*rig.clock).await.unwrap();
-    let back = json!({ "strategy": "Ec2InstanceTypeUpdateWithProbe", "rollbackOf": retried.update });
+    let back = json!({ "strategy": "Ec2InstanceTypeUpdateWithOptions", "probe": {}, "rollbackOf": retried.update });
     assert_eq!(spec_of(&newest(&rig).await.1), back);
 }
 
@@ -372,7 +375,7 @@ async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry
         (json!({ "windwo": {} }), ["`windwo`", "`window`"]),
         (json!({ "Window": {} }), ["`Window`", "`window`"]),
         (json!({ "Canary": { "seconds": 60 } }), ["`Canary`", "`canary`"]),
-        (json!({ "holdCapacity": true }), ["`holdCapacity`", "WithCapacity"]),
+        (json!({ "HoldCapacity": true }), ["`HoldCapacity`", "`holdCapacity`"]),
         (json!({ "run": { "command": "patch" } }), ["`run`", "Command"]),
         (json!({ "resumes": [{ "node": "esdb-1", "Done": true }] }), ["`resumes.Done`", "`done`"]),
         (json!({ "node": "esdb-4" }), ["`node`", "`nodes`"]),
@@ -462,6 +465,7 @@ async fn null_means_unset_and_an_empty_limit_is_rejected() {
     let rows = [
         (json!({ "nodes": [] }), "`nodes` is empty"),
         (json!({ "nodeTimeoutSeconds": 0 }), "nodeTimeoutSeconds 0"),
+        (json!({ "strategy": "Ec2InstanceTypeUpdateWithOptions", "ticket": 7 }), "would ignore `ticket`"),
         (unset, "Completed("),
     ];
 

@@ -3,10 +3,11 @@
 //! A requester locks the empty stream, appends the request, and then lists it. An unlisted request blocks nothing, so a
 //! requester may be killed at any point, and may repeat its request under the same ID.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use crate::codec::decode;
+use crate::codec::{ParsedRequest, decode};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::event::UpdateRequested;
 use crate::index;
 use crate::locks::{Usage, has_full_lock, lacks_lock, lock_unused, read_if_locks_are_used, stale_read};
 use crate::offer::offered;
@@ -97,11 +98,16 @@ fn is_equal(stored: &StoredEvent, new: &NewEvent) -> bool {
     stored.event_type == new.event_type && without_varying_fields(&stored.data) == without_varying_fields(&new.data)
 }
 
+/// A request is parsed first, because it has several spellings. Its conditions may differ too.
 fn without_varying_fields(data: &Value) -> Value {
-    let mut data = data.clone();
+    let mut data = match ParsedRequest::read(data.clone()) {
+        Ok(ParsedRequest { request, unused }) if unused.is_empty() => {
+            json!(UpdateRequested { spec: request.spec.without_conditions(), ..request })
+        }
+        Ok(_) | Err(_) => data.clone(),
+    };
     if let Some(fields) = data.as_object_mut() {
         fields.retain(|name, _| !VARYING_FIELDS.contains(&name.as_str()));
-        crate::event::remove_conditions(fields);
     }
     data
 }

@@ -3,14 +3,18 @@
 use clap::Args;
 
 use crate::cli::output::format::Output;
+use crate::event::fields::OPTIONS;
 
 /// The description of `--output json` in `--help`.
-pub const JSON_HELP: &str = "\
+pub fn json_help() -> String {
+    format!("{JSON_HELP}\nIt also has the options that are set: {}.", OPTIONS.join(", "))
+}
+
+const JSON_HELP: &str = "\
 --output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), update,
 cluster, strategy, operation {name, and its arguments}, targetInstanceType, by, why, requestedAt, seconds, worker,
-paused, cancelling, inHand (the current node), nodes, elections and notRunning. Where applicable it adds holdCapacity,
-probe, canary, onlyFrom, startWithinSeconds, rollbackOf, taskFailure {node, message, output},
-warnings[] {code, node, message}, notUndone, doneBy,
+paused, cancelling, inHand (the current node), nodes, elections and notRunning. Where applicable it adds
+taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone, doneBy,
 unmeasuredSeconds, drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}},
 serverVersions (by node), workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
 attribution (what to show instead of a `by` that its origin does not confirm), takeover {at, attribution},

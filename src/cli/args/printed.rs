@@ -110,7 +110,7 @@ fn every_option_is_generated() {
 #[test]
 fn every_option_has_a_flag() {
     // Only `rollback` sets it.
-    let spec = Spec { rolls_back: None, ..Spec::with_every_option() };
+    let spec = Spec { rollback_of: None, ..Spec::with_every_option() };
     let request = UpdateRequested { spec, ..esdb_rollout_rig::request("m6i.xlarge") };
     assert_eq!(
         parse(&request.apply_command()).spec,

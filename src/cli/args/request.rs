@@ -10,7 +10,9 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::app::failure::Failure;
-use crate::app::request::{DocumentWaivers, Submission, UniqueFields, Waived, finalize, from_document, parse_waiver};
+use crate::app::request::{
+    DocumentWaivers, Submission, UniqueFields, Waived, document_fields, finalize, from_document, parse_waiver,
+};
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::duration::{duration, span};
 use crate::cli::args::operation::strategy_parser;
@@ -25,16 +27,19 @@ use crate::plan::waiver_refusal;
 use crate::ports::{Clock, SystemClock};
 
 /// The description of `--from` in the help of `start` and `plan`.
-pub const FROM_HELP: &str = "\
---from reads the request from a JSON file of at most 1 MiB. Its fields are cluster, strategy, targetInstanceType,
-nodes, fallbackTypes, onFailure, onSilentNode, nodeTimeoutSeconds, planDigest, gates, notBefore, window, dwellSeconds,
-acceptDowntime, supersedes, resumes, by, why, run, scavenge, probe, canary, onlyFrom, startWithinSeconds, waive and
-waiveUntil. A command-line option overrides only the corresponding field.
+pub fn from_help() -> String {
+    let fields = document_fields();
+    format!(
+        "\
+--from reads the request from a JSON file of at most 1 MiB. A command-line option overrides only its own field.
+The fields are {fields}.
 
 --from also accepts the two documents from the article \"Scaling up/down EventStoreDB without downtime\". The input
 document has UpdateStrategy, TargetInstanceType and MaxNumberOfIterationsPerNodeUpdate (5 s per iteration). The status
 document is what `status --output article` prints; an update started from it continues where the previous one stopped.
-Both can also have the fields above. An unknown field is an error.";
+Both can also have the fields above. An unknown field is an error."
+    )
+}
 
 /// The size limit of a request document, in MiB. Real documents, including status documents, are a few KiB.
 const MAX_DOCUMENT_MIB: usize = 1;
@@ -463,7 +468,7 @@ mod tests {
         assert!(read_limited(io::repeat(b' ').take((1 << 20) + 1)).is_err());
         let failure = read_document(Path::new("/dev/zero")).unwrap_err();
         assert!(failure.exit() == Exit::Usage && failure.to_string().contains("limit of 1 MiB"), "{failure}");
-        assert!(FROM_HELP.contains("1 MiB"));
+        assert!(from_help().contains("1 MiB"));
     }
 
     #[test]

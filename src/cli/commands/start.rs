@@ -20,8 +20,8 @@ use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
 use crate::cli::args::duration::duration;
 use crate::cli::args::operation::OperationArgs;
-use crate::cli::args::output::JSON_HELP;
-use crate::cli::args::request::{FROM_HELP, RequestArgs};
+use crate::cli::args::output::json_help;
+use crate::cli::args::request::{RequestArgs, from_help};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::{Delays, announce_after_response, refusal, report_response};
 use crate::cli::follow::{Follow, follow};
@@ -69,9 +69,9 @@ refused.
 For a booking, and with --supersede, an unsuitable type, instance or server version is refused at once, if this machine
 can reach the nodes and EC2.
 
-{FROM_HELP}
+{from_help}
 
-{JSON_HELP}
+{json_help}
 
 {}
 
@@ -84,7 +84,7 @@ Examples:
   esdb-rollout start --strategy scavenge --throttle 50
   esdb-rollout start --target-type m7i.large --max-write-gap 5s
   esdb-rollout start --target-type m7i.large --supersede ID
-  esdb-rollout start --from input.json --wait --timeout 3h --output json", exit::HELP))]
+  esdb-rollout start --from input.json --wait --timeout 3h --output json", exit::HELP, from_help = from_help(), json_help = json_help()))]
 pub struct StartArgs {
     /// The request to submit.
     #[command(flatten)]

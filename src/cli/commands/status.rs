@@ -14,7 +14,7 @@ use crate::app::names::cluster_or_only;
 use crate::app::poll::ClusterClients;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{queued_notices, unassigned_requests};
-use crate::cli::args::output::JSON_HELP;
+use crate::cli::args::output::json_help;
 use crate::cli::args::update::{TypedId, UpdateArgs};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::{self, default_update};
@@ -64,7 +64,7 @@ silent or has no name yet. Bookings, and requests that wait for a worker, are li
 With several clusters, and neither an ID nor --cluster, the text starts with one line for each: its health, its freeze,
 and its active or latest update.
 
-{JSON_HELP}
+{json_help}
 While the cluster is frozen, the object also has frozen {{until, by, why}}.
 
 --output article prints the status document from the article \"Scaling up/down EventStoreDB without downtime\", with the
@@ -77,7 +77,7 @@ With --exit-code, the exit code is 1 while the update is running, and otherwise 
 
 Examples:
   esdb-rollout status ID
-  esdb-rollout status --cluster prod --output json", exit::HELP))]
+  esdb-rollout status --cluster prod --output json", exit::HELP, json_help = json_help()))]
 pub struct StatusArgs {
     /// Update id or a unique prefix [default: the cluster's active or latest update]
     #[arg(value_name = "ID", value_parser = TypedId::parse)]

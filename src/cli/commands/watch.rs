@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::app::failure::Failure;
 use crate::cli::args::duration::duration;
-use crate::cli::args::output::JSON_HELP;
+use crate::cli::args::output::json_help;
 use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
 use crate::cli::follow::{Follow, follow};
 use crate::cli::named::Selection;
@@ -23,13 +23,13 @@ without one, says on stderr what it waits for.
 Exits when the update ends. Without --stay, it also exits at an approval gate, or when the update needs attention.
 Ctrl-C stops watching, but does not stop the update.
 
-{JSON_HELP}
+{json_help}
 
 {}
 
 Examples:
   esdb-rollout watch ID
-  esdb-rollout watch ID --timeout 2h --output json", exit::HELP))]
+  esdb-rollout watch ID --timeout 2h --output json", exit::HELP, json_help = json_help()))]
 #[command(mut_arg("id", |id| id.help(LATEST_HELP)))]
 pub struct WatchArgs {
     #[command(flatten)]

@@ -104,7 +104,7 @@ async fn a_resize_that_was_rolled_back_names_the_rollback_instead_of_its_types()
     assert!(status_of(&fixture.rig, resize).await.contains("DRIFT"));
 
     let undo = Rig { update: UpdateId(Uuid::from_u128(2)), ..fixture.rig.share() };
-    let spec = Spec { rolls_back: Some(resize), ..Spec::default() };
+    let spec = Spec { rollback_of: Some(resize), ..Spec::default() };
     undo.run_to_end_as(2, UpdateRequested { spec, ..request("m6i.large") }, PATIENCE).await.assert_completed();
     for output in outputs(&fixture.rig, resize).await {
         let names_the_rollback = output.contains(&format!("update {} has since rolled this resize back", undo.update));

@@ -4,13 +4,13 @@ use serde_json::Value;
 
 use super::{REQUEST_MAX, check_size, read_meant};
 use crate::event::fields::UnusedField;
-use crate::event::{Spec, UpdateRequested};
+use crate::event::{Spec, UpdateRequested, WITH_OPTIONS, forbids_unknown_fields};
 
 /// Everything that a request's JSON contains.
 #[derive(Debug)]
 pub struct ParsedRequest {
     pub request: UpdateRequested,
-    /// These are no error here, because an update that was accepted with them must stay readable.
+    /// These are no error here, unless the strategy forbids them. An update that was accepted with them must stay readable.
     pub unused: Vec<UnusedField>,
 }
 
@@ -25,10 +25,19 @@ impl ParsedRequest {
         }
         remove_nulls(&mut data);
 
+        let is_strict = forbids_unknown_fields(&data);
         let spec = data.as_object_mut().map_or(Ok(Spec::default()), Spec::take);
         let unused = UnusedField::all_in(&data);
 
         let spec = spec.map_err(|problem| with_mistakes(&problem, &unused))?;
+        if is_strict && let Some(UnusedField { path, .. }) = unused.first() {
+            let problem = format!(
+                "this version would ignore `{path}`, which the suffix {WITH_OPTIONS} forbids; remove that field, or \
+                 upgrade esdb-rollout"
+            );
+            return Err(with_mistakes(&problem, &unused));
+        }
+
         let request = read_meant(data).map_err(|problem| with_mistakes(&problem, &unused))?;
         Ok(Self { request: UpdateRequested { spec, ..request }, unused })
     }

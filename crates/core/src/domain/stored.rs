@@ -5,7 +5,7 @@
 macro_rules! stored {
     () => {};
     ($(#[$attribute:meta])* struct $name:ident { $($fields:tt)* } $($more:tt)*) => {
-        stored!(@struct [$(#[$attribute])* $name] [] $($fields)*);
+        stored!(@struct [$(#[$attribute])* $name] [] [] $($fields)*);
         stored!($($more)*);
     };
     ($(#[$attribute:meta])* enum $name:ident { $($(#[$variant_attribute:meta])* $variant:ident),* $(,)? } $($more:tt)*) => {
@@ -18,23 +18,28 @@ macro_rules! stored {
         $crate::domain::stored::shown_as_stored!($name);
         stored!($($more)*);
     };
-    (@struct $head:tt [$($done:tt)*] $(#[$attribute:meta])* $field:ident?: $type:ty, $($more:tt)*) => {
+    (@struct $head:tt [$($done:tt)*] [$($names:ident)*] $(#[$attribute:meta])* $field:ident?: $type:ty, $($more:tt)*) => {
         stored!(@struct $head [
             $($done)*
             $(#[$attribute])*
             #[serde(default, skip_serializing_if = "Option::is_none")]
             pub $field: Option<$type>,
-        ] $($more)*);
+        ] [$($names)* $field] $($more)*);
     };
-    (@struct $head:tt [$($done:tt)*] $(#[$attribute:meta])* $field:ident: $type:ty, $($more:tt)*) => {
-        stored!(@struct $head [$($done)* $(#[$attribute])* pub $field: $type,] $($more)*);
+    (@struct $head:tt [$($done:tt)*] [$($names:ident)*] $(#[$attribute:meta])* $field:ident: $type:ty, $($more:tt)*) => {
+        stored!(@struct $head [$($done)* $(#[$attribute])* pub $field: $type,] [$($names)* $field] $($more)*);
     };
-    (@struct [$(#[$attribute:meta])* $name:ident] [$($fields:tt)*]) => {
+    (@struct [$(#[$attribute:meta])* $name:ident] [$($fields:tt)*] [$($names:ident)*]) => {
         $(#[$attribute])*
         #[derive(Clone, Debug, PartialEq, ::serde::Serialize, ::serde::Deserialize)]
         #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
         #[serde(rename_all = "camelCase")]
         pub struct $name { $($fields)* }
+
+        impl $name {
+            /// The names of the fields, as they are spelt in Rust.
+            pub const FIELDS: &[&str] = &[$(stringify!($names)),*];
+        }
     };
 }
 

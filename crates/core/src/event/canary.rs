@@ -10,7 +10,7 @@ const MEDIAN_OVER: Duration = Duration::from_mins(1);
 /// The options of a canary.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = r#"an object, such as {"seconds": 600}"#)]
 pub struct CanarySpec {
     /// How long the canary must be measured as the leader, in seconds: from 5 to 86400.
     pub seconds: f64,

@@ -1,60 +1,58 @@
 //! The field names of a request, and the fields of a document that would have no effect.
 
+use std::sync::LazyLock;
+
+use heck::{ToLowerCamelCase, ToUpperCamelCase};
 use serde_json::Value;
 
-use super::strategy::WITH_CAPACITY;
 use crate::domain::reason::Code;
-use crate::event::{Event, Kind, Reason};
+use crate::event::{Event, Kind, Reason, ResumedNode, Spec, UpdateRequested, Window};
 
-/// The fields of a request that users may set.
-pub const FIELDS: &[&str] = &[
-    "cluster",
-    "strategy",
-    "targetInstanceType",
-    "nodes",
-    "fallbackTypes",
-    "onFailure",
-    "onSilentNode",
-    "nodeTimeoutSeconds",
-    "planDigest",
-    "gates",
-    "notBefore",
-    "window",
-    "dwellSeconds",
-    "acceptDowntime",
-    "supersedes",
-    "resumes",
-    "by",
-    "why",
-    "run",
-    "scavenge",
-    "probe",
-    "canary",
-    "onlyFrom",
-    "startWithinSeconds",
-];
+/// The names of a [`Spec`]'s options.
+pub static OPTIONS: LazyLock<Vec<String>> = LazyLock::new(|| json_names(Spec::FIELDS, &["operation"]));
 
-/// Fields that are read, but never offered: validation refuses the first, and only a rollback sets the second.
-const UNLISTED: &[&str] = &["replicasTogether", "rollbackOf"];
+/// The fields that hold the arguments of an operation, each with its strategy.
+const ARGUMENTS: [(&str, &str); 2] = [("run", "Command"), ("scavenge", "Scavenge")];
 
-/// The fields within these fields. The other objects of a request refuse unknown fields when they are parsed.
-const NESTED: [(&str, &[&str]); 2] = [
-    ("window", &["cron", "minutes", "timeZone"]),
-    ("resumes", &["node", "done", "originalPriority", "spentSeconds", "leftAs"]),
-];
-
-/// The names in the article's documents, each with the request's. Clients convert them before they append a request,
-/// because older workers do not read them.
-pub const ARTICLE_NAMES: [(&str, &str); 8] = [
+/// The article's names for fields of a request.
+const ARTICLE_NAMES: [(&str, &str); 4] = [
     ("UpdateStrategy", "strategy"),
     ("TargetInstanceType", "targetInstanceType"),
     ("MaxNumberOfIterationsPerNodeUpdate", "nodeTimeoutSeconds"),
     ("EventStoreNodeUpdates", "resumes"),
-    ("Run", "run"),
-    ("Scavenge", "scavenge"),
-    ("Probe", "probe"),
-    ("Canary", "canary"),
 ];
+
+fn json_names(rust_names: &[&str], omitted: &[&str]) -> Vec<String> {
+    rust_names.iter().filter(|name| !omitted.contains(name)).map(|name| name.to_lower_camel_case()).collect()
+}
+
+/// The fields that hold a request's spec, other than `strategy`.
+fn spec_fields() -> impl Iterator<Item = String> {
+    ARGUMENTS.into_iter().map(|(name, _)| name.to_owned()).chain(OPTIONS.iter().cloned())
+}
+
+/// Every field of a request.
+fn known_fields() -> Vec<String> {
+    let mut names = json_names(UpdateRequested::FIELDS, &["spec"]);
+    names.push("strategy".into());
+    names.extend(spec_fields());
+    names
+}
+
+/// The fields of a request that users may set. Validation refuses `replicasTogether`, and only a rollback sets
+/// `rollbackOf`.
+pub fn offered_fields() -> Vec<String> {
+    let mut names = known_fields();
+    names.retain(|name| !["replicasTogether", "rollbackOf"].contains(&name.as_str()));
+    names
+}
+
+/// The names in the article's documents, each with the request's. Those that the article lacks are in its style.
+/// Clients convert them before they append a request, because workers do not read them.
+pub fn article_names() -> Vec<(String, String)> {
+    let of_the_article = ARTICLE_NAMES.map(|(article, own)| (article.to_owned(), own.to_owned()));
+    of_the_article.into_iter().chain(spec_fields().map(|own| (own.to_upper_camel_case(), own))).collect()
+}
 
 /// Names that a client may guess for a restriction, each with its remedy. Ignoring one would do more than was asked.
 const GUESSED_RESTRICTIONS: [(&str, &str); 9] = [
@@ -88,19 +86,22 @@ pub struct UnusedField {
 impl UnusedField {
     /// Lists the unused fields of a request from which the spec has been taken, mistakes first.
     pub(crate) fn all_in(data: &Value) -> Vec<Self> {
-        let mut unused = Self::among("", data, &[FIELDS, UNLISTED].concat());
+        let mut unused = Self::among("", data, &known_fields());
         for field in unused.iter_mut().filter(|field| field.mistake.is_none()) {
             field.mistake = from_the_article(&field.path).or_else(|| guessed_restriction(&field.path, data));
         }
 
-        for (name, strategy) in [("run", "Command"), ("scavenge", "Scavenge")] {
+        for (name, strategy) in ARGUMENTS {
             if !data[name].is_null() {
                 let found = format!("`{name}` requires `strategy` to be {strategy}");
                 let remedy = format!("set \"strategy\": \"{strategy}\", or remove `{name}`");
                 unused.push(Self { path: name.into(), mistake: Some(mistake(found, remedy)) });
             }
         }
-        unused.extend(NESTED.iter().flat_map(|(parent, known)| Self::within(data, parent, known)));
+
+        // The other objects of a request refuse unknown fields when they are parsed.
+        unused.extend(Self::within(data, "window", &json_names(Window::FIELDS, &[])));
+        unused.extend(Self::within(data, "resumes", &json_names(ResumedNode::FIELDS, &[])));
 
         unused.sort_by_key(|field| (field.mistake.is_none(), field.path.clone()));
         unused.dedup();
@@ -109,7 +110,7 @@ impl UnusedField {
     }
 
     /// Lists the fields other than `known` in the field `parent`, which is an object or a list of them.
-    pub fn within(data: &Value, parent: &str, known: &[&str]) -> Vec<Self> {
+    pub fn within(data: &Value, parent: &str, known: &[impl AsRef<str>]) -> Vec<Self> {
         let objects = match data[parent].as_array() {
             Some(list) => list.as_slice(),
             None => std::slice::from_ref(&data[parent]),
@@ -117,17 +118,17 @@ impl UnusedField {
         objects.iter().flat_map(|object| Self::among(&format!("{parent}."), object, known)).collect()
     }
 
-    fn among(prefix: &str, object: &Value, known: &[&str]) -> Vec<Self> {
+    fn among(prefix: &str, object: &Value, known: &[impl AsRef<str>]) -> Vec<Self> {
         let Some(fields) = object.as_object() else { return Vec::new() };
-        let unknown_names = fields.keys().filter(|name| !known.contains(&name.as_str()));
+        let unknown_names = fields.keys().filter(|name| known.iter().all(|known| known.as_ref() != *name));
         unknown_names.map(|name| Self::unknown(prefix, name, known)).collect()
     }
 
     /// A field that is not among `known`. It is a mistake if it resembles one of them.
-    fn unknown(prefix: &str, name: &str, known: &[&str]) -> Self {
+    fn unknown(prefix: &str, name: &str, known: &[impl AsRef<str>]) -> Self {
         let name: String = name.chars().take(NAME_MAX).collect();
         let path = format!("{prefix}{name}");
-        let mistake = known.iter().find(|known| resembles(&name, known)).map(|meant| {
+        let mistake = known.iter().map(AsRef::as_ref).find(|known| resembles(&name, known)).map(|meant| {
             mistake(format!("unknown field `{path}`, which resembles `{meant}`"), "rename or remove it".into())
         });
         Self { path, mistake }
@@ -139,14 +140,8 @@ fn mistake(found: String, remedy: String) -> Reason {
 }
 
 fn from_the_article(name: &str) -> Option<Reason> {
-    let remedy = match ARTICLE_NAMES.iter().find(|(article, _)| resembles(name, article)) {
-        Some((_, meant)) => format!("use `{meant}` instead"),
-        None if resembles(name, "HoldCapacity") => {
-            format!("add the suffix {WITH_CAPACITY} to `strategy` instead")
-        }
-        None => return None,
-    };
-    Some(mistake(format!("unknown field `{name}`"), remedy))
+    let (_, meant) = ARTICLE_NAMES.iter().find(|(article, _)| resembles(name, article))?;
+    Some(mistake(format!("unknown field `{name}`"), format!("use `{meant}` instead")))
 }
 
 fn guessed_restriction(name: &str, data: &Value) -> Option<Reason> {

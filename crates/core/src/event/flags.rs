@@ -41,7 +41,7 @@ impl UpdateRequested {
             resumes: _,
             by: _,
         } = self;
-        let Spec { operation, hold_capacity, probe, canary, rolls_back: _, only_from, start_within_seconds } = spec;
+        let Spec { operation, hold_capacity, probe, canary, rollback_of: _, only_from, start_within_seconds } = spec;
         // The gate `dataUnknown` applies to every update.
         let gates = gates.iter().flatten().filter(|gate| **gate != Gate::DataUnknown);
         let max_write_gap = probe.and_then(|probe| probe.max_write_gap_seconds);

@@ -54,7 +54,7 @@ pub use operation::Operation;
 pub use refusal::Refusal;
 pub use run::Run;
 pub use spec::{ProbeSpec, Spec};
-pub use strategy::remove_conditions;
+pub(crate) use strategy::{WITH_OPTIONS, forbids_unknown_fields};
 
 pub use crate::domain::survey_details::ManagedNode;
 

@@ -5,12 +5,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::domain::ids::{InstanceType, UpdateId};
+use crate::domain::stored::stored;
 use crate::event::{CanarySpec, Operation};
 
 /// The write probe: a client that writes to the cluster during the update.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", deny_unknown_fields, expecting = "an object, such as {}")]
 pub struct ProbeSpec {
     /// The longest allowed write gap, in seconds. A longer gap blocks the next node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -27,33 +28,38 @@ impl ProbeSpec {
     pub fn max_write_gap(&self) -> Option<Duration> {
         self.max_write_gap_seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok())
     }
+
+    fn validated(self) -> Result<Self, String> {
+        let Some(seconds) = self.max_write_gap_seconds else { return Ok(self) };
+        if !(0.1..=3600.0).contains(&seconds) {
+            return Err(format!("maxWriteGapSeconds is {seconds}, but must be from 0.1 to 3600"));
+        }
+        Ok(Self::new(Some(Duration::from_secs_f64(seconds))))
+    }
 }
 
-/// The operation of an update, and its options.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "camelCase")]
-pub struct Spec {
-    /// The operation to perform on each node.
-    pub operation: Operation,
-    /// Whether capacity is reserved before each stop.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub hold_capacity: bool,
-    /// Whether write availability is measured.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub probe: Option<ProbeSpec>,
-    /// Whether the first resized voter is tried as the leader. This needs the probe.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub canary: Option<CanarySpec>,
-    /// The finished update that this one undoes. A change freeze does not block such a rollback.
-    #[serde(default, rename = "rollbackOf", skip_serializing_if = "Option::is_none")]
-    pub rolls_back: Option<UpdateId>,
-    /// The instance types that a node may have before the update changes it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub only_from: Option<Vec<InstanceType>>,
-    /// How long the request may wait for a worker, in seconds.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub start_within_seconds: Option<f64>,
+// Every field but the first is an option. A request, its schema, the help and the status document take them from here.
+stored! {
+    /// The operation of an update, and its options.
+    #[derive(Default)]
+    struct Spec {
+        /// The operation to perform on each node.
+        operation: Operation,
+        /// Whether capacity is reserved before each stop of a resize or a restart.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        hold_capacity: bool,
+        /// Measure write availability, with any operation.
+        probe?: ProbeSpec,
+        /// Try the first resized voter as the leader before resizing the others. Implies `probe`.
+        canary?: CanarySpec,
+        /// The finished update that this one rolls back. A change freeze does not block a rollback.
+        rollback_of?: UpdateId,
+        /// The request is rejected if a node that it would change has none of these instance types.
+        only_from?: Vec<InstanceType>,
+        /// Wait for a busy cluster. The request is rejected unless a worker is assigned within this many seconds of
+        /// `notBefore` or of the request, whichever is later. With only `notBefore`, the limit is a day.
+        start_within_seconds?: f64,
+    }
 }
 
 impl Spec {
@@ -69,17 +75,43 @@ impl Spec {
             hold_capacity: true,
             probe: Some(ProbeSpec { max_write_gap_seconds: Some(2.5) }),
             canary: Some(CanarySpec { seconds: 90.0 }),
-            rolls_back: Some(UpdateId(uuid::Uuid::from_u128(7))),
+            rollback_of: Some(UpdateId(uuid::Uuid::from_u128(7))),
             only_from: Some(vec!["m6i.large".into(), "m5.large".into()]),
             start_within_seconds: Some(7200.0),
         }
     }
 
-    /// Whether it has `onlyFrom` or `startWithinSeconds`, which decide whether an update starts, not what it does.
-    pub fn has_conditions(&self) -> bool {
-        self.only_from.is_some() || self.start_within_seconds.is_some()
+    /// Checks and normalizes the options of a request.
+    pub(super) fn validated(mut self) -> Result<Self, String> {
+        if self.hold_capacity && !self.operation.stops_the_instance() {
+            return Err(format!(
+                "`holdCapacity` applies only to a resize or a restart, not to a {}",
+                self.operation.name()
+            ));
+        }
+
+        // A worker needs a few seconds for an assignment, so a shorter limit would reject the request by chance.
+        if let Some(seconds) = self.start_within_seconds
+            && !(10.0..=1e7).contains(&seconds)
+        {
+            return Err(format!("`startWithinSeconds` is {seconds}: expected a number from 10 to 10000000"));
+        }
+
+        if self.only_from.as_ref().is_some_and(Vec::is_empty) {
+            return Err(r#"`onlyFrom` is []: expected a list of types, such as ["m6i.large"]"#.into());
+        }
+        // EC2 spells types in lower case.
+        for expected in self.only_from.iter_mut().flatten() {
+            expected.0 = expected.0.trim().to_lowercase();
+        }
+
+        self.probe = self.probe.map(ProbeSpec::validated).transpose().map_err(|error| format!("`probe`: {error}"))?;
+        let canary =
+            self.canary.map(CanarySpec::validated).transpose().map_err(|error| format!("`canary`: {error}"))?;
+        self.with_canary(canary)
     }
 
+    /// Omits `onlyFrom` and `startWithinSeconds`, which decide whether an update starts, not what it does.
     #[must_use]
     pub fn without_conditions(&self) -> Self {
         Self { only_from: None, start_within_seconds: None, ..self.clone() }
@@ -93,7 +125,7 @@ impl Spec {
             probe: self.probe,
             // The previous types have served, so they need no trial as the leader.
             canary: None,
-            rolls_back: None,
+            rollback_of: None,
             only_from: None,
             start_within_seconds: None,
         }

@@ -1,19 +1,20 @@
-//! A [`Spec`] as the fields of a request: `strategy`, and one for each option that has a value.
+//! A [`Spec`] as the fields of a request: `strategy`, the operation's arguments, and each option that has a value.
 //!
-//! The strategy names the operation. Each option but `rollbackOf` adds a suffix, as in `Ec2InstanceRestartWithProbe`, so
-//! that a worker without the option rejects the request. `onlyFrom` and `startWithinSeconds` share the last one.
-
-use std::time::Duration;
+//! The strategy names the operation. A request with options has the suffix [`WITH_OPTIONS`], which obliges a worker to
+//! reject any field that it does not know. No worker therefore runs the request without one of its options.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use serde_json::{Map, Value, json};
 
-use crate::domain::ids::InstanceType;
 use crate::domain::scavenge::Scavenge;
 use crate::domain::words::{json_error, quoted_json, trimmed};
-use crate::event::{CanarySpec, Operation, ProbeSpec, Run, Spec};
+use crate::event::fields::OPTIONS;
+use crate::event::{Operation, Run, Spec};
 
-pub(crate) const WITH_CAPACITY: &str = "WithCapacity";
+pub(crate) const WITH_OPTIONS: &str = "WithOptions";
+
+// Suffixes that stand for one option each. They are read, but never written.
+const WITH_CAPACITY: &str = "WithCapacity";
 const WITH_PROBE: &str = "WithProbe";
 const WITH_CANARY: &str = "WithCanary";
 const WITH_CONDITIONS: &str = "WithConditions";
@@ -31,71 +32,49 @@ impl Spec {
             Ok(Operation::Scavenge(_)) => take("scavenge"),
             _ => Value::Null,
         };
-        let probe = take("probe");
-        let rollback_of = take("rollbackOf");
-        let only_from = read_only_from(take("onlyFrom"))?;
-        let start_within_seconds = read_start_limit(take("startWithinSeconds"))?;
 
-        let canary = read_canary(take("canary"), strategy.has_canary).map_err(|error| format!("`canary`: {error}"))?;
-        let probe = read_probe(&probe, strategy.has_probe)?;
-        let operation = with_arguments(strategy.operation?, arguments)?;
-        let rolls_back = serde_json::from_value(rollback_of).map_err(|error| format!("`rollbackOf`: {error}"))?;
-        let hold_capacity = strategy.has_capacity;
-        Self { operation, hold_capacity, probe, canary: None, rolls_back, only_from, start_within_seconds }
-            .with_canary(canary)
+        let mut spec = json!({ "operation": with_arguments(strategy.operation?, arguments)? });
+        for name in OPTIONS.iter() {
+            let value = take(name);
+            if !value.is_null() {
+                spec[name] = value;
+            }
+        }
+        let mut spec: Self = serde_path_to_error::deserialize(spec)
+            .map_err(|error| format!("`{}`: {}", error.path(), json_error(error.inner())))?;
+
+        spec.hold_capacity |= strategy.has_capacity;
+        if strategy.has_probe {
+            spec.probe.get_or_insert_default();
+        }
+        if strategy.has_canary && spec.canary.is_none() {
+            return Err(r#"`canary`: the field is missing; expected an object, such as {"seconds": 600}"#.into());
+        }
+        spec.validated()
     }
 
     /// The spec's fields in a request.
     pub fn request_fields(&self) -> Map<String, Value> {
-        let Self { operation, hold_capacity, probe, canary, rolls_back, only_from, start_within_seconds } = self;
-        let mut strategy = operation.strategy_name().to_owned();
-        let mut fields = Map::new();
+        let Value::Object(mut fields) = json!(self) else { unreachable!("a struct is an object") };
+        fields.remove("operation");
 
-        match operation {
+        // Every worker can run a rollback, if only as a plain resize.
+        let has_options = fields.keys().any(|name| name != "rollbackOf");
+        let suffix = if has_options { WITH_OPTIONS } else { "" };
+        fields.insert("strategy".into(), json!(format!("{}{suffix}", self.operation.strategy_name())));
+
+        match &self.operation {
             Operation::Run(run) => _ = fields.insert("run".into(), json!(run)),
             Operation::Scavenge(options) => _ = fields.insert("scavenge".into(), json!(options)),
             Operation::Resize | Operation::Restart | Operation::Reboot => {}
         }
-        if *hold_capacity && operation.stops_the_instance() {
-            strategy += WITH_CAPACITY;
-        }
-        if let Some(probe) = probe {
-            strategy += WITH_PROBE;
-            if probe.max_write_gap_seconds.is_some() {
-                fields.insert("probe".into(), json!(probe));
-            }
-        }
-        if let Some(canary) = canary {
-            strategy += WITH_CANARY;
-            fields.insert("canary".into(), json!(canary));
-        }
-        if let Some(undone) = rolls_back {
-            fields.insert("rollbackOf".into(), json!(undone));
-        }
-        if let Some(types) = only_from {
-            fields.insert("onlyFrom".into(), json!(types));
-        }
-        if let Some(seconds) = start_within_seconds {
-            fields.insert("startWithinSeconds".into(), json!(seconds));
-        }
-        if self.has_conditions() {
-            strategy += WITH_CONDITIONS;
-        }
-
-        fields.insert("strategy".into(), json!(strategy));
         fields
     }
 }
 
-/// Removes `onlyFrom`, `startWithinSeconds` and their suffix from the fields of a request.
-pub fn remove_conditions(fields: &mut Map<String, Value>) {
-    fields.remove("onlyFrom");
-    fields.remove("startWithinSeconds");
-    if let Some(Value::String(strategy)) = fields.get_mut("strategy")
-        && let Some(name) = strategy.strip_suffix(WITH_CONDITIONS)
-    {
-        *strategy = name.to_owned();
-    }
+/// Whether the strategy of a request has the suffix [`WITH_OPTIONS`].
+pub(crate) fn forbids_unknown_fields(request: &Value) -> bool {
+    remove_suffix(&mut request["strategy"].as_str().unwrap_or_default(), WITH_OPTIONS)
 }
 
 /// For `#[serde(flatten, with)]`.
@@ -125,7 +104,8 @@ impl Strategy {
         }
         let Some(mut name) = value.as_str() else { return plain(Err(unknown_strategy(&value))) };
 
-        // The fields alone decide which conditions apply.
+        // With these two, the fields alone decide which options apply.
+        remove_suffix(&mut name, WITH_OPTIONS);
         remove_suffix(&mut name, WITH_CONDITIONS);
         let has_canary = remove_suffix(&mut name, WITH_CANARY);
         let has_probe = remove_suffix(&mut name, WITH_PROBE);
@@ -193,66 +173,6 @@ fn read_scavenge(options: Value) -> Result<Scavenge, String> {
     Ok(options)
 }
 
-/// The field enables the probe even without the suffix.
-fn read_probe(options: &Value, has_suffix: bool) -> Result<Option<ProbeSpec>, String> {
-    if options.is_null() {
-        return Ok(has_suffix.then(ProbeSpec::default));
-    }
-    let Some(fields) = options.as_object() else {
-        return Err(format!("`probe` is {options}: expected an object, such as {{}}"));
-    };
-    if let Some(unknown) = fields.keys().find(|name| *name != "maxWriteGapSeconds") {
-        return Err(format!("`probe`: unknown field `{unknown}`, expected `maxWriteGapSeconds`"));
-    }
-
-    let limit = &options["maxWriteGapSeconds"];
-    match limit.as_f64() {
-        Some(seconds) if (0.1..=3600.0).contains(&seconds) => {
-            Ok(Some(ProbeSpec::new(Some(Duration::from_secs_f64(seconds)))))
-        }
-        None if limit.is_null() => Ok(Some(ProbeSpec::default())),
-        Some(_) | None => Err(format!("`probe`: maxWriteGapSeconds is {limit}, but must be from 0.1 to 3600")),
-    }
-}
-
-/// The field enables the canary even without the suffix.
-fn read_canary(options: Value, has_suffix: bool) -> Result<Option<CanarySpec>, String> {
-    let expected = r#"expected an object, such as {"seconds": 600}"#;
-    match options {
-        Value::Null if !has_suffix => Ok(None),
-        Value::Null => Err(format!("the field is missing; {expected}")),
-        Value::Object(_) => CanarySpec::deserialize(options).map_err(|error| error.to_string())?.validated().map(Some),
-        Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_) => {
-            Err(format!("found {options}; {expected}"))
-        }
-    }
-}
-
-fn read_only_from(types: Value) -> Result<Option<Vec<InstanceType>>, String> {
-    if types.is_null() {
-        return Ok(None);
-    }
-    // EC2 spells types in lower case.
-    let as_in_ec2 = |name: &String| InstanceType(name.trim().to_lowercase());
-    match Vec::<String>::deserialize(&types) {
-        Ok(list) if !list.is_empty() => Ok(Some(list.iter().map(as_in_ec2).collect())),
-        Ok(_) | Err(_) => {
-            Err(format!(r#"`onlyFrom` is {}: expected a list of types, such as ["m6i.large"]"#, quoted_json(&types)))
-        }
-    }
-}
-
-/// A worker needs a few seconds for an assignment, so a shorter limit would reject the request by chance.
-fn read_start_limit(limit: Value) -> Result<Option<f64>, String> {
-    match limit.as_f64() {
-        Some(seconds) if (10.0..=1e7).contains(&seconds) => Ok(Some(seconds)),
-        None if limit.is_null() => Ok(None),
-        Some(_) | None => {
-            Err(format!("`startWithinSeconds` is {}: expected a number from 10 to 10000000", quoted_json(&limit)))
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -267,14 +187,13 @@ mod tests {
             (json!({}), "Ec2InstanceTypeUpdate"),
             (json!({ "strategy": "\u{feff}ec2-instance_restart " }), "Ec2InstanceRestart"),
             (json!({ "strategy": " ec2instancereboot" }), "Ec2InstanceReboot"),
-            (json!({ "strategy": "scavengewithprobe" }), "ScavengeWithProbe"),
-            (
-                json!({ "strategy": "ec2instancerestartwithcapacity", "probe": {} }),
-                "Ec2InstanceRestartWithCapacityWithProbe",
-            ),
-            (json!({ "canary": { "seconds": 60 } }), "Ec2InstanceTypeUpdateWithProbeWithCanary"),
-            (json!({ "onlyFrom": ["m6i.large"], "probe": {} }), "Ec2InstanceTypeUpdateWithProbeWithConditions"),
-            (json!({ "strategy": "Scavenge", "startWithinSeconds": 60 }), "ScavengeWithConditions"),
+            (json!({ "strategy": "scavengewithprobe" }), "ScavengeWithOptions"),
+            (json!({ "strategy": "scavengewithoptions" }), "Scavenge"),
+            (json!({ "strategy": "ec2instancerestartwithcapacity", "probe": {} }), "Ec2InstanceRestartWithOptions"),
+            (json!({ "canary": { "seconds": 60 } }), "Ec2InstanceTypeUpdateWithOptions"),
+            (json!({ "holdCapacity": false }), "Ec2InstanceTypeUpdate"),
+            (json!({ "rollbackOf": uuid::Uuid::max() }), "Ec2InstanceTypeUpdate"),
+            (json!({ "strategy": "Scavenge", "startWithinSeconds": 60 }), "ScavengeWithOptions"),
         ] {
             assert_eq!(read(request).unwrap().request_fields()["strategy"], stored);
         }
@@ -294,11 +213,13 @@ mod tests {
             (json!({ "probe": true }), "expected an object"),
             (json!({ "probe": { "maxGap": 5 } }), "unknown field `maxGap`"),
             (json!({ "probe": { "maxWriteGapSeconds": 0 } }), "must be from 0.1 to 3600"),
-            (json!({ "canary": 600 }), "found 600; expected an object"),
+            (json!({ "canary": 600 }), r#"`canary`: expected an object, such as {"seconds": 600}, found 600"#),
             (json!({ "canary": { "seconds": 4 } }), "expected 5 seconds to 24 hours"),
             (json!({ "canary": { "minutes": 4 } }), "unknown field `minutes`"),
             (json!({ "strategy": "Ec2InstanceTypeUpdateWithCanary" }), "the field is missing"),
             (json!({ "strategy": "Scavenge", "canary": { "seconds": 60 } }), "only to a resize"),
+            (json!({ "strategy": "Scavenge", "holdCapacity": true }), "only to a resize or a restart"),
+            (json!({ "holdCapacity": "yes" }), r#"`holdCapacity`: expected true or false, found "yes""#),
             (json!({ "onlyFrom": [] }), "`onlyFrom` is []: expected a list of types"),
             (json!({ "startWithinSeconds": 0 }), "from 10 to 10000000"),
         ] {

@@ -90,7 +90,7 @@ impl ResolvedSpec {
         now: Moment,
     ) -> Assessment {
         let mut narrowed = None;
-        if self.spec().rolls_back.is_some() {
+        if self.spec().rollback_of.is_some() {
             let input = check_input(self, request, survey, observed, since, now, &mut Vec::new());
             narrowed = Some(narrow_rollback(&input, waivers));
         }
@@ -208,7 +208,7 @@ fn check_input<'a>(
     missing: &mut Vec<String>,
 ) -> CheckInput<'a> {
     let members = members(spec.operation(), request, survey, observed, now, missing);
-    let order = order::current(request, spec.spec().rolls_back.is_some(), &members, observed, now);
+    let order = order::current(request, spec.spec().rollback_of.is_some(), &members, observed, now);
     CheckInput { spec, request, survey, observed, now, since, voters: survey.voters, members, order }
 }
 

@@ -208,7 +208,7 @@ impl CheckInput<'_> {
 
     /// Whether the request is the rollback of a finished resize.
     pub fn is_rollback(&self) -> bool {
-        self.spec.spec().rolls_back.is_some()
+        self.spec.spec().rollback_of.is_some()
     }
 
     /// Whether the node's own gossip entry is recent.

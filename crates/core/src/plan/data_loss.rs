@@ -7,7 +7,7 @@ use crate::domain::data_loss::Unreviewed;
 use crate::domain::inspection::Asked;
 
 fn unreviewed<'a>(input: &'a CheckInput<'_>) -> Option<&'a Asked<Unreviewed>> {
-    let is_rollback = input.spec.spec().rolls_back.is_some();
+    let is_rollback = input.spec.spec().rollback_of.is_some();
     if is_rollback { None } else { input.spec.data_losses() }
 }
 

@@ -147,7 +147,7 @@ fn unfinished_later_requests<'a>(
 }
 
 fn undoes_a_later_resize(request: &UpdateRequested, booked: RecentUpdate<'_>, recent: Recent<'_>) -> bool {
-    recent.requested_after(booked).any(|later| request.spec.rolls_back == Some(later.id))
+    recent.requested_after(booked).any(|later| request.spec.rollback_of == Some(later.id))
 }
 
 /// Whether a rollback is about to return the nodes to the types that the booking expects.

@@ -83,7 +83,7 @@ impl Update {
     /// Whether the update starts regardless of the limits on concurrent updates and consecutive failures. An undo
     /// without a window does, because it is urgent.
     pub fn is_exempt_from_limits(&self) -> bool {
-        self.spec.rolls_back.is_some() && self.state.request.as_ref().is_some_and(|request| request.window.is_none())
+        self.spec.rollback_of.is_some() && self.state.request.as_ref().is_some_and(|request| request.window.is_none())
     }
 
     /// The members whose instance type is also defined by infrastructure code or by a launch template.
@@ -93,7 +93,7 @@ impl Update {
 
     /// Whether the update is rolling back, or is the rollback of a finished update.
     pub(super) fn is_rollback(&self) -> bool {
-        self.state.goes_back() || self.spec.rolls_back.is_some()
+        self.state.goes_back() || self.spec.rollback_of.is_some()
     }
 
     /// The gate at which the update is parked. `RetryRequested` overrides only this gate.

@@ -202,7 +202,7 @@ impl Facts<'_> {
     fn sold_out(&self, failure: &FirstFailure) -> Option<FailureSummary> {
         // An update on hold gets none of the steps below, so only the prose names the options for another type.
         let spec = self.history.update().spec();
-        if self.state.end.is_none() || spec.operation != Operation::Resize || spec.rolls_back.is_some() {
+        if self.state.end.is_none() || spec.operation != Operation::Resize || spec.rollback_of.is_some() {
             return None;
         }
 

@@ -297,7 +297,7 @@ impl<'a> Situation<'a> {
             && !self.heard.later.has_changed_types()
             && state.to_roll_back().any(|resized| resized == node)
             && instance_state.is_none_or(|instance_state| instance_state == InstanceState::Running)
-            && self.history.update().spec().rolls_back.is_none()
+            && self.history.update().spec().rollback_of.is_none()
             && status.alerts().all(|alert| alert.code != QUORUM_LOST)
     }
 

@@ -3,13 +3,11 @@
 //! An input document is converted to a request, and an update can be shown as a status document with the same fields.
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName};
-use crate::domain::scavenge::Scavenge;
-use crate::event::{
-    CanarySpec, NodeResult, Operation, PlannedMember, ProbeSpec, ResumedNode, Role, Run, Spec, UpdateRequested,
-};
+use crate::event::fields::article_names;
+use crate::event::{NodeResult, PlannedMember, ResumedNode, Role, Spec, UpdateRequested};
 use crate::lifecycle::state::{End, NodeUpdate, Recorded, State, Step};
 use crate::recorded::{members, spans};
 use crate::update::History;
@@ -66,21 +64,22 @@ impl InputNode {
 }
 
 impl Input {
+    /// The article's fields that need more than another name in a request.
+    pub const FIELDS: [&str; 3] = ["TargetInstanceType", "MaxNumberOfIterationsPerNodeUpdate", "EventStoreNodeUpdates"];
+
     /// Whether a document has one of the article's field names.
-    pub fn recognises(document: &serde_json::Value) -> bool {
-        ["UpdateStrategy", "TargetInstanceType", "MaxNumberOfIterationsPerNodeUpdate", "EventStoreNodeUpdates"]
-            .iter()
-            .any(|name| document.get(name).is_some())
+    pub fn recognises(document: &Value) -> bool {
+        Self::FIELDS.into_iter().chain(["UpdateStrategy"]).any(|name| document.get(name).is_some())
     }
 
-    /// Converts the document to a request for `cluster`.
-    pub fn into_request(self, cluster: ClusterName, spec: Spec) -> UpdateRequested {
+    /// Converts the document to a request for `cluster`, without its operation and options.
+    pub fn into_request(self, cluster: ClusterName) -> UpdateRequested {
         let resumes: Option<Vec<ResumedNode>> =
             self.event_store_node_updates.map(|nodes| nodes.into_iter().map(InputNode::into_resumed).collect());
         let nodes = resumes.as_ref().map(|nodes| nodes.iter().map(|r| r.node.clone()).collect());
         UpdateRequested {
             cluster,
-            spec,
+            spec: Spec::default(),
             target_instance_type: self.target_instance_type,
             nodes,
             fallback_types: None,
@@ -172,25 +171,17 @@ pub struct StatusNode {
 /// The article's status document, extended to every operation. Fields that the article lacks appear only if the update uses them.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct StatusDocument<'a> {
+struct StatusDocument {
     event_store_node_updates: Vec<StatusNode>,
     cluster_update_status: Status,
     update_strategy: &'static str,
     target_instance_type: Option<InstanceType>,
     max_number_of_iterations_per_node_update: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    run: Option<&'a Run>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    scavenge: Option<&'a Scavenge>,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    hold_capacity: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    probe: Option<ProbeSpec>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    canary: Option<CanarySpec>,
+    #[serde(flatten)]
+    arguments_and_options: Map<String, Value>,
 }
 
-/// The status document of an update at `now`. [`take_spec`] reads the same operation and options from it.
+/// The status document of an update at `now`. A request from it has the same operation and options.
 pub fn status_document(history: &History, now: jiff::Timestamp) -> impl Serialize {
     let state = history.state();
     let spec = history.update().spec();
@@ -209,63 +200,15 @@ pub fn status_document(history: &History, now: jiff::Timestamp) -> impl Serializ
         max_number_of_iterations_per_node_update: iterations(
             limit.unwrap_or(spec.operation.default_node_timeout().as_secs_f64()),
         ),
-        run: if let Operation::Run(run) = &spec.operation { Some(run) } else { None },
-        scavenge: if let Operation::Scavenge(options) = &spec.operation { Some(options) } else { None },
-        hold_capacity: spec.hold_capacity,
-        probe: spec.probe,
-        canary: spec.canary,
+        arguments_and_options: arguments_and_options(spec),
     }
 }
 
-/// Removes the operation and its options from one of the article's documents. The remainder parses as an [`Input`].
-///
-/// # Errors
-/// Returns a message that names the field that is invalid or belongs to another operation.
-pub fn take_spec(document: &mut Value) -> Result<Spec, String> {
-    // `Spec::take` reads the field names of a request.
-    for (article, request) in [
-        ("UpdateStrategy", "strategy"),
-        ("Run", "run"),
-        ("Scavenge", "scavenge"),
-        ("Probe", "probe"),
-        ("Canary", "canary"),
-    ] {
-        if let Some(value) = take_field(document, article) {
-            document[request] = value;
-        }
-    }
-    let mut spec = document.as_object_mut().map_or(Ok(Spec::default()), Spec::take)?;
-
-    if let Some(value) = take_field(document, "HoldCapacity") {
-        spec.hold_capacity |=
-            value.as_bool().ok_or_else(|| format!("`HoldCapacity` is {value}: expected true or false"))?;
-    }
-
-    if let Some(field) = inapplicable_field(document, &spec) {
-        return Err(format!(
-            "`{field}` does not apply to {}; remove it, or correct `UpdateStrategy`",
-            spec.operation.strategy_name()
-        ));
-    }
-    Ok(spec)
-}
-
-/// Removes a field, and returns its value unless that is `null`.
-fn take_field(document: &mut Value, field: &str) -> Option<Value> {
-    document.as_object_mut()?.remove(field).filter(|value| !value.is_null())
-}
-
-/// The first field that does not apply to the operation. `rest` is the document from which `spec` was taken.
-fn inapplicable_field(rest: &Value, spec: &Spec) -> Option<&'static str> {
-    if rest.get("run").is_some() {
-        Some("Run")
-    } else if rest.get("scavenge").is_some() {
-        Some("Scavenge")
-    } else if spec.hold_capacity && !spec.operation.stops_the_instance() {
-        Some("HoldCapacity")
-    } else {
-        None
-    }
+fn arguments_and_options(spec: &Spec) -> Map<String, Value> {
+    // The conditions describe only how the update started, and a copy of a rollback is not exempt from a freeze.
+    let mut fields = Spec { rollback_of: None, ..spec.without_conditions() }.request_fields();
+    fields.remove("strategy");
+    article_names().into_iter().filter_map(|(article, own)| Some((article, fields.remove(&own)?))).collect()
 }
 
 fn seconds_of(iterations: u64) -> f64 {
@@ -355,7 +298,7 @@ mod tests {
         });
         assert!(Input::recognises(&document));
         let input: Input = serde_json::from_value(document).unwrap();
-        let request = input.into_request("prod".into(), Spec::default());
+        let request = input.into_request("prod".into());
         assert_eq!(
             serde_json::to_value(request).unwrap(),
             json!({
@@ -363,12 +306,6 @@ mod tests {
             })
         );
         assert!(!Input::recognises(&json!({ "targetInstanceType": "t2.xlarge" })));
-    }
-
-    #[test]
-    fn an_unknown_strategy_lists_the_valid_ones() {
-        let error = take_spec(&mut json!({ "UpdateStrategy": "Reboot" })).unwrap_err();
-        assert!(error.contains("Ec2InstanceRestart"), "{error}");
     }
 
     #[test]

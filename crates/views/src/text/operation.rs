@@ -21,7 +21,7 @@ pub fn noun(operation: &Operation) -> String {
 /// Like [`with_arguments`], but an update that undoes a resize is a rollback.
 pub fn change_noun(spec: &Spec) -> String {
     match spec.operation {
-        Operation::Resize if spec.rolls_back.is_some() => "rollback".to_owned(),
+        Operation::Resize if spec.rollback_of.is_some() => "rollback".to_owned(),
         _ => with_arguments(&spec.operation),
     }
 }
@@ -29,7 +29,7 @@ pub fn change_noun(spec: &Spec) -> String {
 /// The target of a resize, for a title. That of a rollback to mixed types would list every node.
 pub(crate) fn short_target<'a>(spec: &Spec, target: &'a InstanceType) -> &'a str {
     let is_mixed = wanted_types(target.as_str()).len() > 1;
-    if is_mixed && spec.rolls_back.is_some() { "the previous types" } else { target.as_str() }
+    if is_mixed && spec.rollback_of.is_some() { "the previous types" } else { target.as_str() }
 }
 
 /// The operation with its arguments: ``command `upgrade version=24.10.14` ``, `scavenge (throttle 20%)`.
@@ -163,7 +163,7 @@ pub fn options(spec: &Spec) -> Vec<String> {
         Some(limit) => format!("with a write probe (limit {limit} s)"),
         None => "with a write probe".to_owned(),
     });
-    let undone = spec.rolls_back.map(|update| format!("rolls back update {update}"));
+    let undone = spec.rollback_of.map(|update| format!("rolls back update {update}"));
     let canary = spec.canary.map(|canary| format!("with a canary leader for {}", short_seconds(canary.seconds)));
     let limit = spec.start_within_seconds.map(|limit| format!("starts within {}", short_seconds(limit)));
     [capacity, probe, canary, undone, only_from(spec).map(|types| format!("only from {types}")), limit]
@@ -172,8 +172,20 @@ pub fn options(spec: &Spec) -> Vec<String> {
         .collect()
 }
 
+/// The options that a plan shows as a label and a text. It has longer explanations of the others.
+pub(crate) fn labelled_options(spec: &Spec) -> Vec<(&'static str, String)> {
+    let mut options = Vec::new();
+    if let Some(limit) = spec.start_within_seconds {
+        options.push(("Limit", format!("waits for a busy cluster, and is rejected after {}", short_seconds(limit))));
+    }
+    if let Some(types) = only_from(spec) {
+        options.push(("Only from", types));
+    }
+    options
+}
+
 /// The types of `onlyFrom`, such as `m6i.large or m5.large`.
-pub(crate) fn only_from(spec: &Spec) -> Option<String> {
+fn only_from(spec: &Spec) -> Option<String> {
     let types = spec.only_from.as_ref()?;
     Some(Vec::from_iter(types.iter().map(|expected| expected.as_str())).join(" or "))
 }

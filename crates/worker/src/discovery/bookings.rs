@@ -27,7 +27,7 @@ pub(super) fn next_change(booking: Booking<'_>, now: Timestamp) -> Duration {
 
 /// Whether a freeze delays the booking. It never delays a rollback.
 pub(super) async fn is_frozen(worker: &Worker, request: &UpdateRequested) -> Result<bool, ReadError> {
-    if request.spec.rolls_back.is_some() {
+    if request.spec.rollback_of.is_some() {
         return Ok(false);
     }
     Ok(frozen(&*worker.log, &request.cluster, worker.clock.wall()).await?.is_some())

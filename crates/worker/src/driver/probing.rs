@@ -86,7 +86,7 @@ impl Driver {
         let spec = self.aggregate.spec();
         let commands = &self.shared.commands;
         let is_known = matches!(self.signals.setup.spec.probe_needs_consent(), Some(Ok(_)));
-        if is_known || spec.probe.is_none() || spec.rolls_back.is_some() || commands.may_write_to(&self.cluster) {
+        if is_known || spec.probe.is_none() || spec.rollback_of.is_some() || commands.may_write_to(&self.cluster) {
             return;
         }
         let Some(client) = commands.client(&self.cluster) else { return };

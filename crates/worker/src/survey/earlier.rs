@@ -25,7 +25,7 @@ impl EarlierPlans {
         let SurveyRequest { request, spec, log, .. } = for_request;
         let mut plans = Self { types_left: Box::pin(later_resizes::types_left(for_request)).await?, ..Self::default() };
 
-        if let Some(undone) = spec.rolls_back {
+        if let Some(undone) = spec.rollback_of {
             let history = read(log, undone).await?;
             if let Some(plan) = fold(&history).plan {
                 plans.members.extend(plan.members);

@@ -62,7 +62,7 @@ pub(super) async fn match_instances(
     if let Some(SurveyRequest { request, spec, .. }) = for_request {
         survey.reasons.extend(changed_since(&earlier.types_left, request, &survey.members));
         // The plan of a rollback leaves out a replica without an instance.
-        if spec.rolls_back.is_none() {
+        if spec.rollback_of.is_none() {
             reject_selected_without_instance(membership, request, &spec.operation, survey);
         }
     }

@@ -31,7 +31,7 @@ pub(super) async fn types_left(for_request: SurveyRequest<'_>) -> Result<TypesLe
 /// The update, if it was booked as a resize, and is no rollback.
 pub(super) fn booked_resize(for_request: SurveyRequest<'_>) -> Option<RecentUpdate<'_>> {
     let SurveyRequest { request, spec, stored, .. } = for_request;
-    let is_resize = spec.operation == Operation::Resize && spec.rolls_back.is_none();
+    let is_resize = spec.operation == Operation::Resize && spec.rollback_of.is_none();
     if is_resize && request.is_booking() { stored } else { None }
 }
 
@@ -63,7 +63,7 @@ async fn since_undone<T: Default>(
     query: impl FnOnce(UpdateId, Recent<'_>) -> T,
 ) -> Result<T, ReadError> {
     let SurveyRequest { request, spec, log, .. } = for_request;
-    let Some(undone) = spec.rolls_back else { return Ok(T::default()) };
+    let Some(undone) = spec.rollback_of else { return Ok(T::default()) };
 
     let admissions = read_recent_admissions(log, &request.cluster, usize::MAX).await?;
     let admitted = Admissions::fold(&admissions).ever;

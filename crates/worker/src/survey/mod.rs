@@ -217,7 +217,7 @@ fn unresolved_hosts<'a>(members: &'a Resolved, membership: &Membership, unrespon
 async fn earlier_plans(for_request: Option<SurveyRequest<'_>>, survey: &mut Survey) -> Option<EarlierPlans> {
     let Some(for_request) = for_request else { return Some(EarlierPlans::default()) };
     let SurveyRequest { request, spec, .. } = for_request;
-    let follows_another = request.supersedes.is_some() || spec.rolls_back.is_some() || request.resumes.is_some();
+    let follows_another = request.supersedes.is_some() || spec.rollback_of.is_some() || request.resumes.is_some();
     let depends_on_others = follows_another || later_resizes::booked_resize(for_request).is_some();
 
     match tokio::try_join!(biased; EarlierPlans::read(for_request), later_resizes::overwritten_by(for_request)) {

@@ -1,6 +1,7 @@
 //! The stored JSON of every event type, compared with `tests/fixtures/events/*.json`. These fixtures are the storage
 //! contract: they are edited manually, and names are only ever added. `Type.json` has every field, and
 //! `Type.minimal.json` has only the required ones. `added/` has the types and fields that later releases added.
+//! `suffixes/` has the requests of `added/` as earlier releases spelt them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -175,6 +176,38 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
         let event = event(type_of(&file), serde_json::from_str(&text).unwrap(), worker_metadata());
         assert_eq!(event.type_name(), type_of(&file));
         assert_eq!(canonical(&encoded(&event).data), text);
+    }
+}
+
+#[test]
+fn a_suffix_for_each_option_means_the_same_as_its_field() {
+    let (earlier, today) = (files_in(&folder().join("suffixes")), files_in(&folder().join("added")));
+    assert_eq!(earlier.len(), 4);
+    for (file, text) in earlier {
+        let event = event("UpdateRequested", serde_json::from_str(&text).unwrap(), other_metadata());
+        assert_eq!(canonical(&encoded(&event).data), today[&file]);
+    }
+}
+
+#[test]
+fn an_update_that_a_newer_worker_has_accepted_with_a_newer_option_is_not_continued() {
+    let read = |revision, name: &str, data, metadata| {
+        decode(&StoredEvent { revision: Revision(revision), ..stored(name, data, metadata) }, Moment::default())
+    };
+    let window = json!({ "cron": "0 2 * * *", "minutes": 60, "timeZone": "UTC", "except": "holidays" });
+    for (field, value) in [("drainFirst", json!(true)), ("window", window)] {
+        let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestartWithOptions", field: value });
+        let assigned = serde_json::from_str(&files()["WorkerAssigned"]).unwrap();
+        let state = fold(&[
+            read(0, "UpdateRequested", request.clone(), json!({})),
+            read(1, "WorkerAssigned", assigned, worker_metadata()),
+            read(2, "UpdateAccepted", json!({ "request": request, "clusterId": "" }), worker_metadata()),
+        ]);
+        assert!(
+            state.broken.as_ref().is_some_and(|cause| cause.contains("newer worker")),
+            "{field}: {:?}",
+            state.broken
+        );
     }
 }
 

@@ -274,7 +274,7 @@ async fn a_new_machine_with_a_temporary_license_pauses_the_update_until_it_is_re
 async fn a_temporary_license_counts_unless_a_resize_replaces_a_validated_machine() {
     let of_the_same_size = UpdateRequested { fallback_types: Some(vec!["r6i.large".into()]), ..request("m6a.large") };
     let mut rollback = request("m6i.xlarge");
-    rollback.spec.rolls_back = Some(UpdateId(uuid::Uuid::from_u128(9)));
+    rollback.spec.rollback_of = Some(UpdateId(uuid::Uuid::from_u128(9)));
 
     for (license_server, request) in [
         (LicenseServer::NeverReached, request("m6i.xlarge")),

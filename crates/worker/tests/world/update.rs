@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use esdb_rollout_core::codec::encode_command;
 use esdb_rollout_core::domain::ids::{Revision, StreamName, UpdateId};
 use esdb_rollout_core::event::{
-    CancelRequested, Event, PauseRequested, ResumeRequested, RetryRequested, UpdateRequested,
+    CancelRequested, Event, PauseRequested, ResumeRequested, RetryRequested, Spec, UpdateRequested,
 };
 use esdb_rollout_core::lifecycle::state::End;
 use esdb_rollout_core::ports::{Clock, Expected, NewEvent};
@@ -103,9 +103,9 @@ async fn nodes_with_the_target_type_are_skipped_and_a_restart_stops_each_node_on
 
 /// Builds a request from a status document, as `start --from` does.
 fn resumed(document: &Value) -> UpdateRequested {
-    let mut document = document.clone();
-    let spec = article::take_spec(&mut document).unwrap();
-    serde_json::from_value::<article::Input>(document).unwrap().into_request("prod".into(), spec)
+    let spec = Spec::take(json!({ "strategy": document["UpdateStrategy"] }).as_object_mut().unwrap()).unwrap();
+    let input: article::Input = serde_json::from_value(document.clone()).unwrap();
+    UpdateRequested { spec, ..input.into_request("prod".into()) }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

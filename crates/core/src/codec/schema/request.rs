@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Definitions;
 use crate::domain::scavenge::Scavenge;
-use crate::event::{CanarySpec, Operation, ProbeSpec, Run, Spec};
+use crate::event::{Operation, Run, WITH_OPTIONS};
 
 /// The generator's definitions, with every strategy.
 pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
@@ -21,42 +21,45 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
     serde_json::from_value(all).expect("an object")
 }
 
-/// Every operation, with every combination of the options that it allows.
-pub(super) fn specs() -> Vec<Spec> {
-    let tasks = [Operation::Reboot, Operation::Run(Run::of("upgrade")), Operation::Scavenge(Scavenge::default())];
-    let mut specs = Vec::new();
-    for operation in [Operation::Resize, Operation::Restart].into_iter().chain(tasks) {
-        for hold_capacity in [false, true].into_iter().filter(|hold| !hold || operation.stops_the_instance()) {
-            for probe in [None, Some(ProbeSpec { max_write_gap_seconds: Some(5.0) })] {
-                let spec = Spec { hold_capacity, probe, ..Spec::new(operation.clone()) };
-                let canary = Some(CanarySpec { seconds: 600.0 });
-                let with_canary =
-                    (operation == Operation::Resize && probe.is_some()).then(|| Spec { canary, ..spec.clone() });
-                specs.extend([spec].into_iter().chain(with_canary));
-            }
-        }
-    }
-
-    let with_conditions = specs.iter().map(|spec| Spec { start_within_seconds: Some(3600.0), ..spec.clone() });
-    [specs.clone(), with_conditions.collect()].concat()
+/// Every operation.
+pub(super) fn operations() -> [Operation; 5] {
+    let run = Operation::Run(Run::of("upgrade"));
+    [Operation::Resize, Operation::Restart, Operation::Reboot, run, Operation::Scavenge(Scavenge::default())]
 }
 
-/// The `strategy` value of each spec, with its operation's description.
-fn strategies(operation: &Value) -> Value {
-    let operations = operation["oneOf"].as_array().expect("variants");
-    let specs = specs();
-    let strategies = operations.iter().flat_map(|operation| {
-        let name = &operation["properties"]["name"]["const"];
-        assert!(specs.iter().any(|spec| name == spec.operation.name()), "`specs` lacks the operation {name}");
-        specs.iter().filter(move |spec| name == spec.operation.name()).map(move |spec| {
-            let request = spec.request_fields();
-            let capacity = if spec.hold_capacity { " Reserve capacity before each stop." } else { "" };
-            let probe = if spec.probe.is_some() { " Measure write availability." } else { "" };
-            let canary = if spec.canary.is_some() { " Try a resized voter as the leader first." } else { "" };
-            let conditions = if spec.has_conditions() { " Has `onlyFrom` or `startWithinSeconds`." } else { "" };
-            let description = format!("{}{capacity}{probe}{canary}{conditions}", super::description(operation));
-            json!({ "const": request["strategy"], "description": description, "type": "string" })
-        })
-    });
-    strategies.collect()
+/// The combinations of the suffixes that stand for one option each.
+fn suffixes_of_options(operation: &Operation) -> Vec<String> {
+    let allowed = [
+        ("WithCapacity", operation.stops_the_instance()),
+        ("WithProbe", true),
+        ("WithCanary", *operation == Operation::Resize),
+        ("WithConditions", true),
+    ];
+
+    let mut combinations = vec![String::new()];
+    for (suffix, _) in allowed.into_iter().filter(|(_, is_allowed)| *is_allowed) {
+        combinations.extend(combinations.clone().into_iter().map(|earlier| earlier + suffix));
+    }
+    combinations.split_off(1)
+}
+
+/// Every value of `strategy`, with its operation's description.
+fn strategies(operation_schema: &Value) -> Value {
+    let mut strategies = Vec::new();
+    for variant in operation_schema["oneOf"].as_array().expect("variants") {
+        let name = &variant["properties"]["name"]["const"];
+        let operation = operations().into_iter().find(|operation| name == operation.name());
+        let operation = operation.unwrap_or_else(|| panic!("`operations` lacks {name}"));
+
+        let strategy = |suffix: &str, remark: &str| {
+            let value = format!("{}{suffix}", operation.strategy_name());
+            json!({ "const": value, "description": format!("{}{remark}", super::description(variant)), "type": "string" })
+        };
+        strategies.push(strategy("", ""));
+        strategies.push(strategy(WITH_OPTIONS, " A worker rejects the request if it does not know one of its fields."));
+        for suffix in suffixes_of_options(&operation) {
+            strategies.push(strategy(&suffix, " Each suffix stands for an option."));
+        }
+    }
+    strategies.into()
 }

@@ -28,6 +28,9 @@ impl State {
         if self.holder.is_none() || self.accepted_at.is_some() {
             return Err("UpdateAccepted without a lease holder, or for the second time".into());
         }
+        if self.bad_request.is_some() {
+            return Err("UpdateAccepted for a request that only a newer worker can read".into());
+        }
         self.accepted_at = Some(recorded.at);
         Ok(())
     }

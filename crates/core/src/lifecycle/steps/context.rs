@@ -49,7 +49,7 @@ impl<'a> UpdateContext<'a> {
         Some(Self {
             state,
             operation: &spec.operation,
-            is_rollback: state.goes_back() || spec.rolls_back.is_some(),
+            is_rollback: state.goes_back() || spec.rollback_of.is_some(),
             refusal,
             observed,
             cluster: PreStopInput {

@@ -50,7 +50,7 @@ impl DecisionContext<'_> {
             return None;
         }
 
-        let rollback_at = if self.update.spec.rolls_back.is_some() { self.state.requested_at } else { None };
+        let rollback_at = if self.update.spec.rollback_of.is_some() { self.state.requested_at } else { None };
         let precedes_the_rollback = |found_at| rollback_at.is_some_and(|rollback_at| found_at < rollback_at);
         let unreviewed = self.update.data_losses.at_the_gate(self.observed.update);
         if !unreviewed.findings().any(|(affected, found_at)| affected != node && !precedes_the_rollback(found_at)) {

@@ -38,7 +38,7 @@ impl DecisionContext<'_> {
     pub(super) fn validated_machines(&self, plan: &UpdatePlanned) -> Vec<ValidatedMachine> {
         let spec = &self.update.spec;
         let Some(survey) = self.observed.survey else { return Vec::new() };
-        if !spec.operation.stops_the_instance() || spec.rolls_back.is_some() {
+        if !spec.operation.stops_the_instance() || spec.rollback_of.is_some() {
             return Vec::new();
         }
 

@@ -28,7 +28,7 @@ impl<'a> RecentUpdate<'a> {
     }
 
     pub fn undoes(self) -> Option<UpdateId> {
-        self.update.spec().rolls_back
+        self.update.spec().rollback_of
     }
 
     /// The update that this one undoes, or else itself.

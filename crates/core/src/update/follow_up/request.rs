@@ -39,7 +39,7 @@ impl FollowUp {
             return Err(Refusal::Completed);
         }
 
-        let not_before = if spec.rolls_back.is_none() { request.not_before.filter(|at| *at > now) } else { None };
+        let not_before = if spec.rollback_of.is_none() { request.not_before.filter(|at| *at > now) } else { None };
         let mut request =
             UpdateRequested { not_before, ..inherited(request, instruction, retry_reason(ended, recent)) };
 
@@ -85,7 +85,7 @@ impl FollowUp {
         let target = wanted_text(&types).ok_or(Refusal::NothingChanged)?;
 
         let request = UpdateRequested {
-            spec: Spec { rolls_back: Some(resize.id), ..original.spec.inherited_by_rollback() },
+            spec: Spec { rollback_of: Some(resize.id), ..original.spec.inherited_by_rollback() },
             target_instance_type: Some(target),
             nodes: Some(types.into_iter().map(|(node, _)| node).collect()),
             fallback_types: None,

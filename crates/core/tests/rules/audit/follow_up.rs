@@ -152,7 +152,10 @@ fn a_rollback_without_an_id_undoes_the_last_resize_despite_a_later_reboot() {
     reboot.cancel();
 
     let rollback = meaning(Verb::Rollback { of: None, in_window: false }, &[&partial_resize(), &reboot]);
-    assert!(matches!(&rollback, Meaning::Submit(undo) if undo.request.spec.rolls_back == Some(UPDATE)), "{rollback:?}");
+    assert!(
+        matches!(&rollback, Meaning::Submit(undo) if undo.request.spec.rollback_of == Some(UPDATE)),
+        "{rollback:?}"
+    );
 }
 
 /// `--yes` would otherwise cancel that update, although the operator may mean an earlier resize.

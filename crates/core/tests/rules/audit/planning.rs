@@ -132,7 +132,7 @@ fn a_plan_lists_types_for_the_infrastructure_code_only_if_it_changes_one() {
 #[test]
 fn a_rollback_leaves_out_an_unreachable_replica() {
     let mut rollback = resize();
-    rollback.rolls_back = Some(OTHER);
+    rollback.rollback_of = Some(OTHER);
     let assessment = requested().unreachable_for(REPLICA, 30).later(1).assess(rollback);
 
     assert_eq!(assessment.plan.as_ref().unwrap().order, [name(0), name(2), name(LEADER)]);

@@ -182,7 +182,7 @@ impl PlanView {
 
         let mut reasons = refused;
         // A change freeze does not block a rollback.
-        if request.spec.rolls_back.is_none()
+        if request.spec.rollback_of.is_none()
             && let Some(freeze) = &freeze
         {
             reasons.extend(freeze.blocks(request, now));

@@ -8,7 +8,7 @@ use crate::domain::ids::InstanceType;
 use crate::domain::reason::{Code, FROZEN};
 use crate::event::{Hook, Operation, UpdatePlanned};
 use crate::summary::progress::Progress;
-use crate::text::operation::with_arguments;
+use crate::text::operation::{labelled_options, with_arguments};
 use crate::text::screen::{Form, Screen, Text};
 use crate::update::Update;
 use esdb_rollout_core::plan::Disruption;
@@ -157,12 +157,8 @@ impl PlanView {
         if let Some(schedule) = &self.schedule {
             facts.push(Fact::option("Schedule", schedule));
         }
-        if let Some(limit) = spec.start_within_seconds {
-            let text = format!("waits for a busy cluster, and is rejected after {}", crate::text::short_seconds(limit));
-            facts.push(Fact::option("Limit", &text));
-        }
-        if let Some(types) = crate::text::operation::only_from(spec) {
-            facts.push(Fact::option("Only from", &types));
+        for (label, text) in labelled_options(spec) {
+            facts.push(Fact::option(label, &text));
         }
         if (verbose || self.server_versions.differ())
             && let Some(versions) = self.versions()

@@ -255,7 +255,7 @@ async fn only_a_rollback_that_was_requested_after_the_loss_passes() {
         }
 
         let mut spec = Spec::new(Operation::Resize);
-        spec.rolls_back = Some(rig.update);
+        spec.rollback_of = Some(rig.update);
         let supersedes = if is_after_the_loss { None } else { Some(rig.update) };
         let options = json!({ "targetInstanceType": "m6i.2xlarge", "supersedes": supersedes });
         let rollback = request(&rig, 2, &spec, options).await;

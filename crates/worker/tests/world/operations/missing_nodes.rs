@@ -67,7 +67,7 @@ pub(super) fn resize() -> Spec {
 
 pub(super) fn rollback_of(update: UpdateId) -> Spec {
     let mut spec = resize();
-    spec.rolls_back = Some(update);
+    spec.rollback_of = Some(update);
     spec
 }
 

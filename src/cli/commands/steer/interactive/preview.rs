@@ -78,7 +78,7 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
     let clock = control.clock;
     let request = &follow_up.request;
     let is_alone = control.is_alone(&request.cluster).await;
-    let undoes_subject = follow_up.request.spec.rolls_back == Some(resolved.subject.update);
+    let undoes_subject = follow_up.request.spec.rollback_of == Some(resolved.subject.update);
     let mut screen = if undoes_subject { later_updates(resolved, clock) } else { Screen::default() };
     let verb = if undoes_subject { "Roll back " } else { "Retry " };
     let headline = Text::from(verb).then(mention(&resolved.subject, clock));
@@ -141,7 +141,7 @@ fn reject(mut screen: Screen, follow_up: &FollowUp, plan: &PlanView, alternative
 
 /// Says when or whether the new update starts.
 fn start(planned: &Planned, follow_up: &FollowUp) -> Option<&'static str> {
-    let is_immediate = follow_up.request.spec.rolls_back.is_some() && follow_up.request.window.is_none();
+    let is_immediate = follow_up.request.spec.rollback_of.is_some() && follow_up.request.window.is_none();
     match planned {
         Planned::Accepted(plan) if !plan.has_work() => Some("At present, no node needs updating."),
         Planned::Accepted(_) if is_immediate => Some("It starts now, despite windows and freezes."),
