@@ -47,7 +47,7 @@ stored! {
         cluster_id: String,
         /// The operation and its options.
         #[cfg_attr(feature = "schema", schemars(with = "Spec"))]
-        spec?: Spec,
+        spec?: Box<Spec>,
     }
 
     /// Final event: the request was rejected.

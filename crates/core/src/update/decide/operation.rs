@@ -61,7 +61,7 @@ impl DecisionContext<'_> {
         let mut events = self.proposed().to_vec();
         for event in &mut events {
             match event {
-                Event::UpdateAccepted(accepted) => accepted.spec = Some(self.update.spec.clone()),
+                Event::UpdateAccepted(accepted) => accepted.spec = Some(Box::new(self.update.spec.clone())),
                 Event::UpdatePlanned(plan) => {
                     let details = self.plan_details(plan, &earlier, &adopted_groups);
                     plan.details = (details != PlanDetails::default()).then_some(details);

@@ -140,7 +140,6 @@ pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
 mod tests {
     use super::*;
     use crate::domain::reason::WINDOW_CLOSED;
-    use crate::event::Spec;
     use crate::event::*;
     use crate::recorded::why::blocked::delayed;
     use crate::test_history::{self, HistoryBuilder};
@@ -333,7 +332,7 @@ mod tests {
         let noted = "nodeSilent: esdb-2 has not answered; a rollback has been requested";
         assert_eq!(of(&builder).line(), format!("{noted}; read the log"));
         let accepted =
-            UpdateAccepted { request: test_history::request(), cluster_id: String::new(), spec: Some(Spec::default()) };
+            UpdateAccepted { request: test_history::request(), cluster_id: String::new(), spec: Some(Box::default()) };
         builder.history[2].body = Event::from(accepted).into();
         let history = builder.folded();
         assert_eq!(why(test_history::UPDATE, history.state(), &history, builder.now()).unwrap().line(), noted);
