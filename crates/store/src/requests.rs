@@ -136,3 +136,21 @@ pub async fn is_trusted(log: &dyn EventLog, update: UpdateId) -> Result<bool, Re
 pub fn cluster_of(first: &StoredEvent) -> Option<ClusterName> {
     decode(first, UNTIMED).request().map(|request| request.cluster.clone())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeat_may_have_another_spelling_but_no_other_option() {
+        let stored = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestartWithCapacityWithProbe", "by": "ada" });
+        let repeat = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestartWithOptions", "holdCapacity": true, "probe": {} });
+        assert_eq!(without_varying_fields(&stored), without_varying_fields(&repeat));
+
+        for (field, value) in [("probe", json!({ "maxWriteGapSeconds": 5 })), ("ticket", json!(7))] {
+            let mut other = stored.clone();
+            other[field] = value;
+            assert_ne!(without_varying_fields(&other), without_varying_fields(&repeat), "{field}");
+        }
+    }
+}
