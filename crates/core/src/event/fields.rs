@@ -11,6 +11,17 @@ use crate::event::{Event, Kind, Reason, ResumedNode, Spec, UpdateRequested, Wind
 /// The names of a [`Spec`]'s options.
 pub static OPTIONS: LazyLock<Vec<String>> = LazyLock::new(|| json_names(Spec::FIELDS, &["operation"]));
 
+/// Every field of a request.
+static OF_A_REQUEST: LazyLock<Vec<String>> = LazyLock::new(|| {
+    let mut names = json_names(UpdateRequested::FIELDS, &["spec"]);
+    names.push("strategy".into());
+    names.extend(spec_fields());
+    names
+});
+
+static OF_A_WINDOW: LazyLock<Vec<String>> = LazyLock::new(|| json_names(Window::FIELDS, &[]));
+static OF_A_RESUMED_NODE: LazyLock<Vec<String>> = LazyLock::new(|| json_names(ResumedNode::FIELDS, &[]));
+
 /// The fields that hold the arguments of an operation, each with its strategy.
 const ARGUMENTS: [(&str, &str); 2] = [("run", "Command"), ("scavenge", "Scavenge")];
 
@@ -31,18 +42,10 @@ fn spec_fields() -> impl Iterator<Item = String> {
     ARGUMENTS.into_iter().map(|(name, _)| name.to_owned()).chain(OPTIONS.iter().cloned())
 }
 
-/// Every field of a request.
-fn known_fields() -> Vec<String> {
-    let mut names = json_names(UpdateRequested::FIELDS, &["spec"]);
-    names.push("strategy".into());
-    names.extend(spec_fields());
-    names
-}
-
 /// The fields of a request that users may set. Validation refuses `replicasTogether`, and only a rollback sets
 /// `rollbackOf`.
 pub fn offered_fields() -> Vec<String> {
-    let mut names = known_fields();
+    let mut names = OF_A_REQUEST.clone();
     names.retain(|name| !["replicasTogether", "rollbackOf"].contains(&name.as_str()));
     names
 }
@@ -86,7 +89,7 @@ pub struct UnusedField {
 impl UnusedField {
     /// Lists the unused fields of a request from which the spec has been taken, mistakes first.
     pub(crate) fn all_in(data: &Value) -> Vec<Self> {
-        let mut unused = Self::among("", data, &known_fields());
+        let mut unused = Self::among("", data, OF_A_REQUEST.as_slice());
         for field in unused.iter_mut().filter(|field| field.mistake.is_none()) {
             field.mistake = from_the_article(&field.path).or_else(|| guessed_restriction(&field.path, data));
         }
@@ -100,8 +103,8 @@ impl UnusedField {
         }
 
         // The other objects of a request refuse unknown fields when they are parsed.
-        unused.extend(Self::within(data, "window", &json_names(Window::FIELDS, &[])));
-        unused.extend(Self::within(data, "resumes", &json_names(ResumedNode::FIELDS, &[])));
+        unused.extend(Self::within(data, "window", OF_A_WINDOW.as_slice()));
+        unused.extend(Self::within(data, "resumes", OF_A_RESUMED_NODE.as_slice()));
 
         unused.sort_by_key(|field| (field.mistake.is_none(), field.path.clone()));
         unused.dedup();
