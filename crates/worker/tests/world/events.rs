@@ -181,7 +181,8 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
 
 #[test]
 fn a_suffix_for_each_option_means_the_same_as_its_field() {
-    let (earlier, today) = (files_in(&folder().join("suffixes")), files_in(&folder().join("added")));
+    let earlier = files_in(&folder().join("suffixes"));
+    let today = files_in(&folder().join("added"));
     assert_eq!(earlier.len(), 4);
     for (file, text) in earlier {
         let event = event("UpdateRequested", serde_json::from_str(&text).unwrap(), other_metadata());
