@@ -9,7 +9,7 @@ use std::path::Path;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use crate::event::{AdmissionEvent, Event, Kind, Spec};
+use crate::event::{AdmissionEvent, Event, Kind, Operation, Spec};
 
 const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo most --lib schema";
 const SCHEMA: &str = "docs/events.schema.json";
@@ -250,7 +250,7 @@ fn the_sample_sets_every_option() {
 #[test]
 fn a_request_for_each_operation_and_option_is_valid_and_a_wrong_one_is_not() {
     let definitions = definitions();
-    for spec in request::operations().map(Spec::new).into_iter().chain([Spec::with_every_option()]) {
+    for spec in Operation::all().map(Spec::new).into_iter().chain([Spec::with_every_option()]) {
         let mut request = Value::Object(spec.request_fields());
         request["cluster"] = "prod".into();
         assert_valid(&definitions, "UpdateRequested", &request, "a spec");
@@ -283,5 +283,5 @@ fn the_requests_in_the_manual_are_valid_and_show_every_operation() {
             operations.insert(Spec::take(request.as_object_mut().unwrap()).expect(&page).operation.name());
         }
     }
-    assert_eq!(operations, request::operations().iter().map(|operation| operation.name()).collect());
+    assert_eq!(operations, Operation::all().iter().map(|operation| operation.name()).collect());
 }

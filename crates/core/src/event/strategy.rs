@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::domain::scavenge::Scavenge;
 use crate::domain::words::{json_error, quoted_json, trimmed};
 use crate::event::fields::OPTIONS;
-use crate::event::{Operation, Run, Spec};
+use crate::event::{Operation, Spec};
 
 pub(crate) const WITH_OPTIONS: &str = "WithOptions";
 
@@ -117,14 +117,9 @@ impl Strategy {
     }
 }
 
-fn operations() -> [Operation; 5] {
-    let run = Operation::Run(Run::default());
-    [Operation::Resize, Operation::Restart, Operation::Reboot, run, Operation::Scavenge(Scavenge::default())]
-}
-
 fn find_operation(name: &str, suffix: &str) -> Option<Operation> {
     let is_named = |operation: &Operation| name.eq_ignore_ascii_case(&format!("{}{suffix}", operation.strategy_name()));
-    operations().into_iter().find(is_named)
+    Operation::all().into_iter().find(is_named)
 }
 
 /// A resize and a restart may also be spelled with separators, as in `ec2-instance-restart`.
@@ -133,7 +128,7 @@ fn find_loosely(name: &str) -> Option<Operation> {
 }
 
 fn unknown_strategy(found: &Value) -> String {
-    let [resize, restart, reboot, command, scavenge] = operations().map(|operation| operation.strategy_name());
+    let [resize, restart, reboot, command, scavenge] = Operation::all().map(|operation| operation.strategy_name());
     format!(
         "`strategy` is {}: expected `{resize}`, `{restart}`, `{reboot}`, `{command}` or `{scavenge}`",
         quoted_json(found)
@@ -176,6 +171,7 @@ fn read_scavenge(options: Value) -> Result<Scavenge, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::event::Run;
 
     fn read(mut request: Value) -> Result<Spec, String> {
         Spec::take(request.as_object_mut().unwrap())

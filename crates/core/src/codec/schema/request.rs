@@ -4,8 +4,7 @@ use schemars::SchemaGenerator;
 use serde_json::{Value, json};
 
 use super::Definitions;
-use crate::domain::scavenge::Scavenge;
-use crate::event::{Operation, Run, WITH_OPTIONS};
+use crate::event::{Operation, WITH_OPTIONS};
 
 /// The generator's definitions, with every strategy.
 pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
@@ -19,12 +18,6 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
     let strategies = strategies(&all["Operation"]);
     all["Strategy"]["oneOf"] = strategies;
     serde_json::from_value(all).expect("an object")
-}
-
-/// Every operation.
-pub(super) fn operations() -> [Operation; 5] {
-    let run = Operation::Run(Run::of("upgrade"));
-    [Operation::Resize, Operation::Restart, Operation::Reboot, run, Operation::Scavenge(Scavenge::default())]
 }
 
 /// The combinations of the suffixes that stand for one option each.
@@ -48,8 +41,8 @@ fn strategies(operation_schema: &Value) -> Value {
     let mut strategies = Vec::new();
     for variant in operation_schema["oneOf"].as_array().expect("variants") {
         let name = &variant["properties"]["name"]["const"];
-        let operation = operations().into_iter().find(|operation| name == operation.name());
-        let operation = operation.unwrap_or_else(|| panic!("`operations` lacks {name}"));
+        let operation = Operation::all().into_iter().find(|operation| name == operation.name());
+        let operation = operation.unwrap_or_else(|| panic!("`Operation::all` lacks {name}"));
 
         let strategy = |suffix: &str, remark: &str| {
             let value = format!("{}{suffix}", operation.strategy_name());

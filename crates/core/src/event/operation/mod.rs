@@ -41,6 +41,11 @@ pub enum Operation {
 }
 
 impl Operation {
+    /// Every operation, without arguments.
+    pub(crate) fn all() -> [Self; 5] {
+        [Self::Resize, Self::Restart, Self::Reboot, Self::Run(Run::default()), Self::Scavenge(Scavenge::default())]
+    }
+
     /// The operation's name in JSON and in metrics.
     pub fn name(&self) -> &'static str {
         match self {
