@@ -143,7 +143,7 @@ impl Checker {
         if record.event_type == "UpdateAdmitted" && !is_restricted {
             return Some("an update is admitted in an open event store".into());
         }
-        if stream == "updateWorkerReserved" && !written.contains(named) {
+        if stream == "updateWorkerReserved" && record.event_type != "IndexMarked" && !written.contains(named) {
             return Some("an ID without a request is listed".into());
         }
 

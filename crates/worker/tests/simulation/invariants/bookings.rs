@@ -86,12 +86,19 @@ impl Checker {
         }
     }
 
-    /// By the deciding worker's clock, the first worker is assigned within the limit, and `startMissed` comes after it.
+    /// The time by the workers' clock, or the true time while that is over a minute wrong.
+    fn admission_time(&self, at: Duration) -> Option<Timestamp> {
+        let wall = self.wall(at)?;
+        let is_wrong = wall.duration_since(START + at).abs() > SignedDuration::from_mins(1);
+        Some(if is_wrong { START + at } else { wall })
+    }
+
+    /// By that time, the first worker is assigned within the limit, and `startMissed` comes after it.
     fn fault_of_limit(&self, update: Uuid, entry: &Entry) -> Option<String> {
         let (_, earlier) = self.histories[&update].split_last()?;
         let request = earlier.first()?;
         let limit = limit(request).unwrap_or(DEFAULT_LIMIT);
-        let wall = self.wall(self.sent_at(entry))?;
+        let wall = self.admission_time(self.sent_at(entry))?;
 
         // The request was stored before the checker saw it.
         let earliest_deadline = start_time(request).unwrap_or(START).max(START) + limit;
