@@ -42,4 +42,4 @@ pub use self::app::admissions::admissions;
 pub use self::app::audit_trail::AuditTrail;
 pub use self::app::missing_worker::missing_worker;
 pub use self::app::poll::ClusterClients;
-pub use self::app::rejected_requests::rejected_requests;
+pub use self::app::rejected_requests::RejectedRequests;

@@ -14,7 +14,6 @@ use crate::event::Event;
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent};
 use crate::store::protection::{StoreTerms, protect};
-use crate::store::requests;
 use crate::store::streams::REVIEW_STREAM;
 use crate::store::tracked::Tracked;
 use crate::views::update_state::UpdateState;
@@ -77,7 +76,7 @@ pub(crate) fn encode(command: &Event, update: UpdateId, clock: &dyn Clock) -> Re
 }
 
 /// Repeats a write while its outcome is unknown. The event ids make a retry idempotent.
-async fn with_retries<T, Write>(write: impl Fn() -> Write) -> Result<T, AppendError>
+pub(crate) async fn with_retries<T, Write>(write: impl Fn() -> Write) -> Result<T, AppendError>
 where
     Write: Future<Output = Result<T, AppendError>>,
 {
@@ -118,16 +117,6 @@ pub(crate) async fn protect_if_new(log: &dyn EventLog, config: &Config, cluster:
         Err(failure) if failure.exit() == Exit::Refused => Ok(()),
         result => result,
     }
-}
-
-/// Creates the stream of a new update from the encoded request and waivers, and lists it.
-pub(crate) async fn append_request(
-    log: &dyn EventLog,
-    update: UpdateId,
-    cluster: &ClusterName,
-    events: &[NewEvent],
-) -> Result<(), AppendError> {
-    with_retries(|| requests::submit(log, update, cluster, events)).await
 }
 
 /// Appends a command to a running update at exactly the revision that was read, and returns the command's revision.

@@ -1,17 +1,15 @@
-//! Says what will become of a cluster's bookings, and keeps a repeated command from booking twice.
-
-use futures::StreamExt;
+//! Says what will become of a cluster's bookings.
 
 use crate::app::Warn;
-use crate::app::failure::Failure;
-use crate::app::unfinished::{is_same_request, unfinished_update};
+use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::UpdateRequested;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::store::bookings::{Search, admitted_since, sort_by_turn, waiting};
 use crate::store::freeze::frozen;
-use crate::store::reads::recent_admissions;
-use crate::store::tracked::{Tracked, read_many};
+use crate::store::reads::read_recent_admissions;
+use crate::store::summaries::admitted_since;
+use crate::store::tracked::Tracked;
+use crate::store::waiting::{self, Search, bookings_among};
 use crate::update::booking::Surroundings;
 use crate::update::follow_up::Recent;
 use crate::views::booking::notice;
@@ -34,31 +32,28 @@ pub(crate) async fn forecasts(
     clock: &dyn Clock,
 ) -> Result<Vec<Forecast>, ReadError> {
     let replaced = planned.and_then(|request| request.supersedes);
-    let is_kept = |tracked: &&Tracked| tracked.booking().is_some() && Some(tracked.update) != replaced;
-    let mut bookings =
-        Vec::from_iter(requests.iter().filter(|tracked| tracked.is_for(cluster)).filter(is_kept).cloned());
-    sort_by_turn(&mut bookings);
-    let Some(oldest) = bookings.iter().map(|tracked| tracked.history.update().request_order()).min() else {
+    let is_kept = |tracked: &&Tracked| tracked.is_for(cluster) && Some(tracked.update) != replaced;
+    let bookings = bookings_among(requests.iter().filter(is_kept).cloned().collect());
+    let Some(oldest) = bookings.iter().map(|tracked| tracked.state().request_order).min() else {
         return Ok(Vec::new());
     };
 
     let now = clock.wall();
     let (admitted, admissions, freeze) = tokio::try_join!(
         admitted_since(log, cluster, oldest),
-        recent_admissions(log, cluster),
+        read_recent_admissions(log, cluster, 1),
         frozen(log, cluster, now)
     )?;
-    let mut updates = Vec::new();
-    let mut reads = read_many(log, clock, admitted.clone());
-    while let Some((_, read)) = reads.next().await {
-        updates.push(read?);
-    }
-    updates.extend(bookings.iter().filter(|tracked| !admitted.contains(&tracked.update)).cloned());
+    let active = match Admissions::fold(&admissions).active {
+        Some(active) => Some(Tracked::read_unless_refused(log, clock, active).await?),
+        None => None,
+    };
 
-    let recent = Vec::from_iter(updates.iter().map(Tracked::as_recent));
+    let unfinished = Vec::from_iter(bookings.iter().chain(&active).map(Tracked::as_recent));
     let surroundings = Surroundings {
-        recent: Recent(&recent),
-        active: admissions.active,
+        admitted: &admitted,
+        unfinished: Recent(&unfinished),
+        active: active.as_ref().map(|active| active.update),
         frozen_until: freeze.map(|freeze| freeze.until),
         planned,
         now,
@@ -97,7 +92,7 @@ pub(crate) async fn booking_lines(
     clock: &dyn Clock,
 ) -> Vec<String> {
     let read = async {
-        let bookings = waiting(log, clock, std::slice::from_ref(cluster), Search::Listed).await?;
+        let bookings = waiting::bookings(log, clock, std::slice::from_ref(cluster), Search::Listed).await?;
         forecasts(cluster, &bookings, None, log, clock).await
     };
     match Box::pin(read).await {
@@ -107,32 +102,4 @@ pub(crate) async fn booking_lines(
         }
         Err(error) => vec![format!("cannot read the bookings of {cluster}: {error}; to see them: esdb-rollout list")],
     }
-}
-
-/// Refuses a booking that equals one which is waiting or running. A booking waits for a busy cluster, so no worker would
-/// reject the second one.
-pub(crate) async fn refuse_if_booked(
-    request: &UpdateRequested,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<(), Failure> {
-    if !request.is_booking() {
-        return Ok(());
-    }
-
-    // The bookings come first, because a worker may admit one meanwhile.
-    let mut others = waiting(log, clock, std::slice::from_ref(&request.cluster), Search::Listed).await?;
-    others.extend(unfinished_update(log, clock, &request.cluster).await?);
-
-    // Superseding an equal booking changes its conditions.
-    let is_equal = |other: &&Tracked| {
-        other.state().cancelled.is_none() && request.supersedes != Some(other.update) && is_same_request(other, request)
-    };
-    let Some(equal) = others.iter().find(is_equal) else { return Ok(()) };
-
-    let id = equal.update;
-    let found = if equal.booking().is_some() { "is already booked" } else { "is already running" };
-    Err(Failure::refused(format!("nothing was started: this change {found}, as update {id}")).with_remedy(format!(
-        "check it: `esdb-rollout status {id}`; to request it anew, first run: `esdb-rollout cancel {id}`"
-    )))
 }

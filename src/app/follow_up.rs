@@ -2,7 +2,6 @@
 
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
-use crate::app::request::Submission;
 use crate::app::trust::require_operators;
 use crate::app::{Warn, kept_nodes, recent_updates};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
@@ -245,18 +244,16 @@ impl Resolved {
     }
 }
 
-/// Cancels the request that a follow-up replaces, if there is one, and returns what to submit.
-pub(crate) async fn prepare(
+/// Cancels the request that a follow-up replaces, if there is one.
+pub(crate) async fn withdraw_replaced(
     follow_up: &FollowUp,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<Submission, Failure> {
-    let request = follow_up.request.clone();
-    if let Some(waiting) = follow_up.withdraws {
-        let cancel = CancelRequested { superseded_by: None, by: request.by.clone(), why: request.why.clone() };
-        append_command(log, clock, waiting, &cancel.into()).await?;
-    }
-    Ok(Submission { request, waivers: Vec::new() })
+) -> Result<(), Failure> {
+    let Some(waiting) = follow_up.withdraws else { return Ok(()) };
+    let request = &follow_up.request;
+    let cancel = CancelRequested { superseded_by: None, by: request.by.clone(), why: request.why.clone() };
+    append_command(log, clock, waiting, &cancel.into()).await.map(drop)
 }
 
 /// Explains that a rollback of an irreversible operation undoes nothing, and which nodes stay changed.

@@ -3,9 +3,10 @@
 //!
 //! Two refusals bind every machine: a busy cluster, and what `start` refuses for a request that is planned later.
 
-use crate::app::supersede::{is_lasting, is_planned_later, may_clear};
+use crate::app::planned_later::{is_planned_later, may_clear};
 use crate::domain::reason;
 use crate::event::Reason;
+use crate::plan::is_lasting;
 use crate::ports::Clock;
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::FollowUp;

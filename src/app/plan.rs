@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use crate::app::planned_later::may_clear;
 use crate::app::request::Submission;
 use crate::app::sizes;
-use crate::app::supersede::may_clear;
 use crate::app::unfinished::{Replacement, is_same_request, only_needs_to_end, unfinished_update};
 use crate::app::validation::KnownCommands;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
 use crate::event::{Operation, Reason, Severity};
-use crate::plan::{Assessment, Waiver, waiver_refusal};
+use crate::plan::{Assessment, waiver_refusal};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::protection::Protection;
 use crate::store::tracked::Tracked;
@@ -66,7 +66,7 @@ pub(crate) async fn build_plan(
     let PlanTarget { cluster, neighbours } = target;
     let name = &request.cluster;
     let spec = commands.resolve(&request.spec, name);
-    let accepted: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
+    let accepted = submission.valid_waivers();
     let (preview, freeze, protection, terms, extra_refusal) = tokio::join!(
         preview(cluster, neighbours, log, clock, &spec, request, &accepted),
         frozen(log, name, clock.wall()),

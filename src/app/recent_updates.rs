@@ -60,7 +60,7 @@ pub(super) async fn admitted(
         // Only its request orders a booking, or an update that was never admitted. Another booking may have been
         // admitted long after its own request.
         Some(named) => {
-            let is_earlier = tracked.history.update().request_order() <= named.history.update().request_order();
+            let is_earlier = tracked.state().request_order <= named.state().request_order;
             is_earlier && tracked.cluster().is_some() && !was_booked(tracked)
         }
         None => {
@@ -116,7 +116,7 @@ fn insert(new: Tracked, updates: &mut Vec<Tracked>) {
     }
 
     let is_later =
-        |known: &Tracked| known.cluster() == new.cluster() && known.state().requested_at > new.state().requested_at;
+        |known: &Tracked| known.cluster() == new.cluster() && known.state().request_order > new.state().request_order;
     let mut position = updates.iter().position(is_later).unwrap_or(updates.len());
     // A deleted update may have been requested later too.
     while position > 0 && updates[position - 1].as_recent().is_deleted() {

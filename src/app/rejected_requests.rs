@@ -16,7 +16,7 @@ const REJECTED: &str = "rejected requests";
 const ENDS_OF_WORKERS: [&str; 2] = ["UpdateCompleted", "UpdateFailed"];
 
 /// Those of the latest requests for some clusters that were rejected or cancelled without a worker.
-pub(crate) struct RejectedRequests {
+pub struct RejectedRequests {
     clusters: Vec<ClusterName>,
     most: usize,
     /// The first entry of the index that has not been read. `None` before the first refresh.
@@ -25,12 +25,14 @@ pub(crate) struct RejectedRequests {
     undecided: Vec<UpdateId>,
     /// Newest first.
     pub rejected: Vec<Tracked>,
+    /// Whether an earlier request was not examined.
+    pub has_earlier: bool,
 }
 
 impl RejectedRequests {
     /// Examines the `most` latest requests, and keeps as many of the later ones.
     pub fn new(clusters: Vec<ClusterName>, most: usize) -> Self {
-        Self { clusters, most, next_entry: None, undecided: Vec::new(), rejected: Vec::new() }
+        Self { clusters, most, next_entry: None, undecided: Vec::new(), rejected: Vec::new(), has_earlier: false }
     }
 
     /// Reads the new entries of the index, and the requests that are still undecided.
@@ -67,7 +69,7 @@ impl RejectedRequests {
     async fn read_index(&mut self, log: &dyn EventLog) -> Result<(), ReadError> {
         let listed = match self.next_entry {
             Some(next) => index::read_from(log, next).await?,
-            None => index::read_latest(log, index::PAGE.max(self.most as u64) - 1).await?,
+            None => index::read_latest(log, (index::PAGE - 1).max((self.most as u64).saturating_add(1))).await?,
         };
         self.next_entry = Some(listed.next);
 
@@ -76,6 +78,7 @@ impl RejectedRequests {
                 self.undecided.push(entry.update);
             }
         }
+        self.has_earlier |= self.undecided.len() > self.most;
         self.undecided.drain(..self.undecided.len().saturating_sub(self.most));
         Ok(())
     }
@@ -87,17 +90,4 @@ impl RejectedRequests {
             self.rejected.truncate(self.most);
         }
     }
-}
-
-/// Returns those of the `most` latest requests that ended before a worker was assigned, newest first.
-pub async fn rejected_requests(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    clusters: &[ClusterName],
-    most: usize,
-    warn: Warn,
-) -> Result<Vec<Tracked>, Failure> {
-    let mut requests = RejectedRequests::new(clusters.to_vec(), most);
-    requests.refresh(log, clock, warn).await?;
-    Ok(requests.rejected)
 }

@@ -11,6 +11,7 @@ use crate::domain::ids::{NodeName, Revision};
 use crate::event::fields::{UnusedField, article_names, offered_fields};
 use crate::event::window::with_short_names;
 use crate::event::{CheckWaived, UpdateRequested};
+use crate::plan::Waiver;
 use crate::views::article;
 
 /// A preflight check to waive, for one node or for all.
@@ -81,6 +82,12 @@ pub struct Submission {
     pub request: UpdateRequested,
     /// The waivers, which are written in the same append.
     pub waivers: Vec<CheckWaived>,
+}
+
+impl Submission {
+    pub(crate) fn valid_waivers(&self) -> Vec<Waiver> {
+        self.waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect()
+    }
 }
 
 /// The fields of a document, none of which is repeated. A [`Map`] would silently keep the last value.

@@ -8,10 +8,10 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::UpdateRequested;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
+use crate::store::admission::superseding_update;
 use crate::store::status::read_without_leader;
 use crate::store::tracked::Tracked;
 use crate::views::quoted;
-use crate::worker::superseding_update;
 
 /// How the user of a command can replace an unfinished update that is in its way.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -105,8 +105,7 @@ pub(crate) fn only_needs_to_end(tracked: &Tracked) -> bool {
 
 /// Whether an update does what `request` asks for, or retries that.
 pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested) -> bool {
-    tracked.history.update().request_mistakes().is_empty()
-        && tracked.state().request.as_ref().is_some_and(|stored| stored.comparable() == request.comparable())
+    tracked.history.update().is_requested_as(request)
 }
 
 /// Finds a request that no worker has picked up, for the same plan or for any. Such a request is left behind by
@@ -116,15 +115,15 @@ pub(crate) async fn abandoned_request(
     log: &dyn EventLog,
     clock: &dyn Clock,
     request: &UpdateRequested,
-) -> Result<Option<UpdateId>, Failure> {
+) -> Result<Option<Tracked>, Failure> {
     let waiting = unassigned_requests(log, clock, std::slice::from_ref(&request.cluster), |_| ()).await?;
-    for tracked in waiting.iter().rev() {
+    for tracked in waiting.into_iter().rev() {
         let state = tracked.state();
         let digest = state.request.as_ref().and_then(|stored| stored.plan_digest.as_ref());
         let has_same_plan = digest.is_none() || digest == request.plan_digest.as_ref();
-        let is_equal = state.cancelled.is_none() && has_same_plan && is_same_request(tracked, request);
-        if is_equal && is_operators(log, tracked).await? {
-            return Ok(Some(tracked.update));
+        let is_equal = state.cancelled.is_none() && has_same_plan && is_same_request(&tracked, request);
+        if is_equal && is_operators(log, &tracked).await? {
+            return Ok(Some(tracked));
         }
     }
     Ok(None)

@@ -1,19 +1,17 @@
-//! Validates a request before a worker sees it, using the worker's own rules.
+//! The commands and hooks against which a request is validated, and what this machine lacks to run them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::app::request::Submission;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::Code;
 use crate::event::{HookNames, Operation, Reason, Run, Spec};
-use crate::plan::{ResolvedSpec, waiver_refusal};
+use crate::plan::ResolvedSpec;
 use crate::ports::{Clock, EventLog};
 use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
 use crate::store::heartbeats::has_no_standing_worker;
-use crate::store::tracked::Tracked;
-use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec, rollback_dropped};
+use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec};
 
 /// The worker's commands and hooks, as far as this process knows them.
 #[derive(Clone)]
@@ -179,29 +177,6 @@ fn page_of(command: &str) -> &'static str {
         "kurrentdb" => "docs/how-to/upgrade-to-kurrentdb.md",
         _ => "docs/how-to/run-a-command.md",
     }
-}
-
-/// Returns the reasons why a worker would reject the request. Reasons that require observing the cluster are omitted.
-pub(crate) async fn validate(
-    submission: &Submission,
-    commands: &KnownCommands,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Vec<Reason> {
-    let spec = &submission.request.spec;
-    let Submission { request, waivers } = submission;
-    let spec = commands.resolve(spec, &request.cluster);
-    let mut reasons = spec.validate(request, &[]);
-    reasons.extend(spec.check_digest(request));
-    reasons.extend(waivers.iter().filter_map(waiver_refusal));
-
-    if reasons.is_empty()
-        && let Some(old) = request.supersedes
-        && let Ok(tracked) = Tracked::read(log, clock, old).await
-    {
-        reasons.extend(rollback_dropped(old, tracked.state(), request));
-    }
-    reasons
 }
 
 #[cfg(test)]

@@ -1,7 +1,5 @@
 //! Finds the requests that are still waiting for a worker.
 
-use futures::StreamExt;
-
 use crate::app::Warn;
 use crate::app::bookings::notices_among;
 use crate::app::failure::{Failure, skip_unreadable};
@@ -9,9 +7,9 @@ use crate::app::unfinished::unfinished_update;
 use crate::domain::ids::ClusterName;
 use crate::event::UpdateRequested;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::store::checkpoint::{Checkpoint, is_initialised};
-use crate::store::tracked::{Tracked, read_many};
-use crate::store::waiting::{Candidates, candidates, is_passed};
+use crate::store::checkpoint::is_initialised;
+use crate::store::tracked::Tracked;
+use crate::store::waiting::{self, Search, Waiting};
 use crate::views::notice::Notice;
 use crate::views::update_notices::queued;
 
@@ -25,64 +23,17 @@ pub(crate) async fn unassigned_requests(
     clusters: &[ClusterName],
     warn: Warn,
 ) -> Result<Vec<Tracked>, Failure> {
-    let searching = async {
-        // Without a checkpoint, workers process no request. `init` lists the requests that are already in the log.
-        let Some(checkpoint) = Checkpoint::read(log).await?.record else { return Ok(None) };
-        let found = candidates(log, &checkpoint, clusters).await?;
-        Ok::<_, ReadError>(Some((checkpoint, found)))
-    };
-    let (checkpoint, found) = match searching.await {
-        Ok(Some(searched)) => searched,
-        Ok(None) => return Ok(Vec::new()),
-        Err(error) => {
-            skip_unreadable(error, WAITING.to_owned(), warn)?;
-            return Ok(Vec::new());
-        }
-    };
-
-    let ignored_until = checkpoint.ignored_until(log.has_users().await);
-    let mut waiting = Vec::new();
-    for tracked in waiting_among(found, log, clock, clusters, warn).await? {
-        if let Some(cluster) = tracked.cluster()
-            && !is_passed(log, tracked.update, cluster, ignored_until).await?
-        {
-            waiting.push(tracked);
-        }
-    }
-    Ok(waiting)
+    with_warnings(waiting::requests(log, clock, clusters, Search::All).await, warn)
 }
 
-/// Reads the candidates, and returns those of `clusters` that have neither a lease holder nor an end.
-pub(crate) async fn waiting_among(
-    candidates: Candidates,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    clusters: &[ClusterName],
-    warn: Warn,
-) -> Result<Vec<Tracked>, Failure> {
-    if let Some(why) = candidates.interruption {
-        warn(&format!("{WAITING} may be missing: {why}"));
+/// The requests that a search has found. It warns of any that may be missing.
+pub(crate) fn with_warnings(search: Result<Waiting, ReadError>, warn: Warn) -> Result<Vec<Tracked>, Failure> {
+    let waiting =
+        search.or_else(|error| skip_unreadable(error, WAITING.to_owned(), warn).map(|()| Waiting::default()))?;
+    for gap in waiting.gaps {
+        warn(&format!("{WAITING} may be missing: {gap}"));
     }
-
-    let mut waiting = Vec::new();
-    let mut reads = read_many(log, clock, candidates.requests);
-    while let Some((update, read)) = reads.next().await {
-        let tracked = match read {
-            Ok(tracked) => tracked,
-            // The history has been deleted.
-            Err(ReadError::Refused { .. }) => continue,
-            Err(error) => {
-                skip_unreadable(error, format!("{WAITING}: update {update}"), warn)?;
-                continue;
-            }
-        };
-        let state = tracked.state();
-        let is_waiting = state.holder.is_none() && state.end.is_none() && !state.is_truncated;
-        if is_waiting && clusters.iter().any(|cluster| tracked.is_for(cluster)) {
-            waiting.push(tracked);
-        }
-    }
-    Ok(waiting)
+    Ok(waiting.requests)
 }
 
 /// The cluster's unfinished update or earlier request, if it precedes a `request` that still waits for a worker.

@@ -1,4 +1,5 @@
-//! Alerts for a booking that is an hour late, or was rejected. Nobody may be watching it, and it is no active update.
+//! Alerts for a booking that is an hour late or was rejected, and for a request that this worker leaves because of its
+//! clock. Nobody may be watching it, and it is no active update.
 //!
 //! Each cluster and channel has a record of the bookings that may still need an alert. A worker claims an alert there
 //! before it sends it. If the claim remains, because the delivery failed or the worker crashed, any worker repeats it.
@@ -19,8 +20,9 @@ use crate::ports::{AppendError, Expected, ReadError};
 use crate::store::checkpoint::Checkpoint;
 use crate::store::index;
 use crate::store::locks::lock_own;
-use crate::store::status::{Intervals, Scope, StatusReader};
+use crate::store::status::{Intervals, Scope, StatusReader, wrong_clock};
 use crate::store::tracked::Tracked;
+use crate::update::admission::{Candidate, Cause, Time, Verdict};
 use crate::worker::Worker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -88,6 +90,9 @@ struct Watched {
     /// Whether the alert that it is late has been sent.
     #[serde(default)]
     reported_late: bool,
+    /// Whether the alert about a worker's clock has been sent for it.
+    #[serde(default)]
+    reported_clock: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     claimed_at: Option<Timestamp>,
 }
@@ -99,12 +104,17 @@ enum Finding {
     NeedsNone,
     Waits,
     Late,
+    WrongClock,
     Rejected,
 }
 
 impl Finding {
-    fn of(tracked: &Tracked, now: Timestamp) -> Self {
+    fn of(tracked: &Tracked, time: Time) -> Self {
         let state = tracked.state();
+        let verdict = Candidate::stored(tracked.update, state, time).and_then(|request| request.verdict_of_the_time());
+        if verdict == Some(Verdict::Wait(Cause::Clock)) {
+            return Self::WrongClock;
+        }
         if !state.request.as_ref().is_some_and(|request| request.is_booking()) {
             return Self::NeedsNone;
         }
@@ -112,7 +122,7 @@ impl Finding {
             Some(End::Rejected(_)) => Self::Rejected,
             Some(_) => Self::NeedsNone,
             None if state.plan.is_some() || state.cancelled.is_some() => Self::NeedsNone,
-            None if tracked.booking().is_some_and(|booking| booking.is_late(now)) => Self::Late,
+            None if tracked.booking().is_some_and(|booking| booking.is_late(time.now)) => Self::Late,
             None => Self::Waits,
         }
     }
@@ -148,16 +158,18 @@ impl<'a> ChannelAlerts<'a> {
         }
 
         for (finding, tracked) in due {
-            if !self.send(&tracked).await {
+            if !self.send(finding, &tracked).await {
                 continue;
             }
             let Some(position) = record.bookings.iter().position(|watched| watched.update == tracked.update) else {
                 continue;
             };
-            if finding == Finding::Rejected {
-                record.bookings.remove(position);
-            } else {
-                record.bookings[position] = Watched { update: tracked.update, reported_late: true, claimed_at: None };
+            let watched = &mut record.bookings[position];
+            watched.claimed_at = None;
+            match finding {
+                Finding::Rejected => _ = record.bookings.remove(position),
+                Finding::WrongClock => watched.reported_clock = true,
+                _ => watched.reported_late = true,
             }
             self.save(&record).await;
         }
@@ -184,8 +196,11 @@ impl<'a> ChannelAlerts<'a> {
     /// Reads the watched and the new requests. Returns the next record, and the alerts that it claims.
     async fn examine(&self) -> Result<(Record, Vec<(Finding, Tracked)>), ReadError> {
         let Worker { log, clock, .. } = self.worker;
-        let now = clock.wall();
+        let time = self.worker.clusters[self.cluster].time(&**clock);
+        let now = time.now;
         let Record { next_entry, bookings: candidates } = self.with_new_requests().await?;
+        // One alert about the clock is enough, however many requests wait.
+        let mut is_clock_reported = candidates.iter().any(|watched| watched.reported_clock);
 
         let mut record = Record { next_entry, bookings: Vec::new() };
         let mut due = Vec::new();
@@ -202,13 +217,14 @@ impl<'a> ChannelAlerts<'a> {
                 Err(error @ ReadError::Unavailable { .. }) => return Err(error),
             }
 
-            let finding = Finding::of(&tracked, now);
+            let finding = Finding::of(&tracked, time);
             let is_old = tracked.state().last_at.is_some_and(|at| now.duration_since(at) > FIRST_MAX_AGE);
             let needs_an_alert = match finding {
                 Finding::NeedsNone => continue,
                 Finding::Rejected if self.record.is_none() && is_old => continue,
                 Finding::Rejected => true,
                 Finding::Late => !watched.reported_late,
+                Finding::WrongClock => !std::mem::replace(&mut is_clock_reported, true),
                 Finding::Waits => false,
             };
             if needs_an_alert && watched.claimed_at.is_none_or(|at| now.duration_since(at).abs() >= CLAIM_LASTS) {
@@ -235,7 +251,7 @@ impl<'a> ChannelAlerts<'a> {
         requests.extend(of_cluster.map(|entry| entry.update));
         for update in requests {
             if bookings.iter().all(|watched| watched.update != update) {
-                bookings.push(Watched { update, reported_late: false, claimed_at: None });
+                bookings.push(Watched { update, reported_late: false, reported_clock: false, claimed_at: None });
             }
         }
         Ok(Record { next_entry: listed.next, bookings })
@@ -276,11 +292,16 @@ impl<'a> ChannelAlerts<'a> {
     }
 
     /// Returns whether the alert is done with: delivered, or undeliverable.
-    async fn send(&self, tracked: &Tracked) -> bool {
-        let Worker { log, clock, .. } = self.worker;
+    async fn send(&self, finding: Finding, tracked: &Tracked) -> bool {
+        let Worker { log, clock, writer, .. } = self.worker;
+        let now = self.worker.clusters[self.cluster].time(&**clock).now;
         let mut reader = StatusReader::new(self.scope.clone(), Intervals::default());
-        reader.read_or_log(tracked, &**log, &**clock).await;
-        let message = Message::of_booking(self.cluster, &reader.status(tracked, None, &**clock).progress, clock.wall());
+        if finding == Finding::WrongClock {
+            reader.heard.held_back = Some(wrong_clock(tracked.update, &writer.worker));
+        } else {
+            reader.read_or_log(tracked, &**log, &**clock).await;
+        }
+        let message = Message::of_booking(self.cluster, &reader.status_at(tracked, None, now).progress, now);
 
         let receiver = &self.addressee.name;
         match take_in_time(&*self.addressee.receiver, &message).await {

@@ -282,10 +282,13 @@ impl Message {
         Self::standalone(cluster.clone(), &about, content, at)
     }
 
-    /// Builds the alert about a booking that is late, or was rejected. Both open the same incident.
+    /// Builds the alert about a booking that is late, waits for a clock, or was rejected. All open the same incident.
     pub(super) fn of_booking(cluster: &ClusterName, progress: &Progress, at: jiff::Timestamp) -> Self {
         let update = progress.update;
+        let is_of_the_clock = progress.waiting.as_ref().is_some_and(|why| why.code == reason::CLOCK_DIFFERS);
+        let key = if is_of_the_clock { reason::CLOCK_DIFFERS } else { progress.verdict.name() };
         let (outcome, causes) = match &progress.waiting {
+            Some(why) if is_of_the_clock => ("cannot be started by a worker with a wrong clock", vec![why.clone()]),
             Some(why) => ("is over an hour late", vec![why.clone()]),
             None => ("was rejected", progress.reasons.iter().map(Why::of_reason).collect()),
         };
@@ -310,7 +313,7 @@ impl Message {
             verdict: progress.verdict.name(),
             by: progress.by.clone(),
             why: progress.why.clone(),
-            ..Self::standalone(cluster.clone(), &format!("{update}\nbooking\n{}", progress.verdict.name()), content, at)
+            ..Self::standalone(cluster.clone(), &format!("{update}\nbooking\n{key}"), content, at)
         }
     }
 

@@ -38,7 +38,7 @@ pub use simulated_cluster::{
 };
 pub(crate) use simulated_cluster::{fault_outcome, known_faults};
 
-use crate::app::append::append_request;
+use crate::app::append::with_retries;
 use crate::app::names::fresh_id;
 use crate::codec::{EncodeError, Writer, encode_command};
 use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
@@ -58,6 +58,7 @@ use crate::lifecycle::state::{Body, Recorded};
 use crate::ports::{AppendError, Clock, EventLog, FleetError, ReadError, SystemClock};
 use crate::sim::model::{Fault, WorldConfig};
 use crate::store::checkpoint;
+use crate::store::requests::submit;
 use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
 use crate::views::canary;
@@ -403,7 +404,8 @@ async fn request(options: &Options, log: &EventStoreLog, update: UpdateId) -> Re
 
     let id = seeded_id(sim_options.seed, "request");
     let event = encode_command(&request.into(), id, json!({ "$correlationId": update.0 }))?;
-    let sent = append_request(log, update, &CLUSTER.into(), &[event]).await;
+    let cluster = CLUSTER.into();
+    let sent = with_retries(|| submit(log, update, &cluster, std::slice::from_ref(&event))).await;
     sent.map_err(|source| RehearsalError::Append { what: "the request", source })
 }
 

@@ -10,7 +10,7 @@ use super::on_demand::{OnDemand, on_demand};
 use crate::app::bookings::{Forecast, forecasts};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::store::bookings::{Search, waiting};
+use crate::store::waiting::{self, Search};
 use crate::views::notice::{Notice, Severity};
 
 /// Minimum interval between refreshes, regardless of the number of clients.
@@ -74,7 +74,7 @@ pub(super) fn watch(clusters: Vec<ClusterName>, log: Arc<dyn EventLog>, clock: A
 }
 
 async fn read(clusters: &[ClusterName], log: &dyn EventLog, clock: &dyn Clock) -> Result<Bookings, ReadError> {
-    let requests = waiting(log, clock, clusters, Search::Listed).await?;
+    let requests = waiting::bookings(log, clock, clusters, Search::Listed).await?;
     let mut bookings = Bookings::new();
     for cluster in clusters {
         bookings.insert(cluster.clone(), forecasts(cluster, &requests, None, log, clock).await?);

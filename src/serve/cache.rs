@@ -22,6 +22,7 @@ use crate::domain::time::Moment;
 use crate::domain::words::count;
 use crate::event::{Operation, Reason};
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::admission::superseding_update;
 use crate::store::freeze::read_freeze;
 use crate::store::reads::{is_deleted, read_all, read_update};
 use crate::store::status::{Intervals, Scope, StatusReader, read_without_leader};
@@ -29,7 +30,7 @@ use crate::store::tracked::{Tracked, read_many};
 use crate::update::Warning;
 use crate::views::progress::Progress;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
-use crate::worker::{AwsEvent, Freeze, events_of_aws, superseding_update};
+use crate::worker::{AwsEvent, Freeze, events_of_aws};
 
 /// Minimum interval between refreshes, regardless of the number of clients.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(250);

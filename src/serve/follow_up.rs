@@ -13,15 +13,12 @@ use super::steer::SteeringCommand;
 use super::{ServerState, start};
 use crate::app::deleted_id::refuse_if_deleted;
 use crate::app::failure::Failure;
-use crate::app::follow_up::{Resolved, prepare};
-use crate::app::names::fresh_id;
+use crate::app::follow_up::{Resolved, withdraw_replaced};
 use crate::app::request::Submission;
-use crate::app::start::encode_request;
 use crate::app::trust::is_operators;
 use crate::app::unfinished::Replacement;
 use crate::domain::ids::UpdateId;
-use crate::event::Reason;
-use crate::plan::waiver_refusal;
+use crate::event::UpdateRequested;
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::{FollowUp, Instruction, Meaning, Verb};
 
@@ -113,21 +110,10 @@ impl NewUpdate {
             caller.require(Permission::Waive)?;
         }
         let waivers = start::waivers(&self.waive, None, request.by.as_deref(), request.why.as_deref())?;
-        let refusals: Vec<Reason> = waivers.iter().filter_map(waiver_refusal).collect();
-        if !refusals.is_empty() {
-            return Err(refusals.into());
-        }
+        let request = UpdateRequested { plan_digest: self.plan_digest, ..request.clone() };
 
-        let mut submission = prepare(follow_up, &caller.log(&*server.log), &*server.clock).await?;
-        submission.request.plan_digest = self.plan_digest;
-        submission.waivers = waivers;
-
-        let id = self.id.unwrap_or_else(|| UpdateId(fresh_id()));
-        let events = encode_request(id, &submission, &*server.clock)?;
-        if let Some(response) = start::response_if_repeated(server, id, &submission, &events).await? {
-            return Ok(response);
-        }
-        start::append(server, caller, id, &request.cluster, events).await
+        let withdrawing = async { Ok(withdraw_replaced(follow_up, &caller.log(&*server.log), &*server.clock).await?) };
+        start::request(server, caller, self.id, &Submission { request, waivers }, withdrawing).await
     }
 }
 

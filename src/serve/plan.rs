@@ -19,7 +19,7 @@ use crate::app::sizes::Size;
 use crate::app::unfinished::Replacement;
 use crate::domain::ids::{ClusterName, InstanceType};
 use crate::domain::reason::Code;
-use crate::event::window::{check_new, date, next_opening};
+use crate::event::window::{date, next_opening};
 use crate::event::{CheckOutcome, Gate, Reason, Spec, UpdateRequested};
 use crate::plan::{failed_check, find};
 use crate::views::notice::Notice;
@@ -110,9 +110,6 @@ pub(super) async fn preview(
 ) -> Result<Json<Plan>, ApiProblem> {
     let by = caller.require(Permission::Start)?;
     let submission = parse_body(body)?.into_submission(by, &server.config)?;
-    if let Some(refusal) = check_new(&submission.request) {
-        return Err(ApiProblem { status: StatusCode::UNPROCESSABLE_ENTITY, ..vec![refusal].into() });
-    }
     make(server, caller, &submission, Replacement::Supersede).await.map(Json)
 }
 

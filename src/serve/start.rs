@@ -16,22 +16,13 @@ use super::ServerState;
 use super::links::link;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use crate::app::append::require_protection;
-use crate::app::bookings::refuse_if_booked;
-use crate::app::deleted_id::refuse_if_deleted;
-use crate::app::failure::Failure;
+use crate::app::planned_later::{is_planned_later, lasting_refusals};
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
-use crate::app::start::{await_response, encode_request, gossiped_members, record_members, rejection};
-use crate::app::start::{is_repeated, list_if_repeated};
-use crate::app::supersede::{is_planned_later, lasting_refusals};
-use crate::app::trust::is_operators;
-use crate::app::validation::validate;
+use crate::app::response::{await_response, rejection};
+use crate::app::submit::{NotSubmitted, SeenCluster, Submitted, submit};
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, Revision, UpdateId};
-use crate::event::{CheckWaived, window};
-use crate::ports::{AppendError, NewEvent};
-use crate::store::requests;
-use crate::store::tracked::Tracked;
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::CheckWaived;
 
 /// Time to wait for the worker's response. It is short because clients may have short timeouts, and a worker rejects a
 /// request immediately if another update is active.
@@ -130,80 +121,47 @@ pub(super) async fn start(
     let by = caller.require(Permission::Start)?;
     let submission = parse_body(body)?.into_submission(by, &server.config)?;
     authorize_submission(caller, &submission)?;
-    refuse_if_deleted(&*server.log, update).await?;
+    require_configured(&submission.request.cluster, &server.config)?;
 
-    let cluster = &submission.request.cluster;
-    let events = encode_request(update, &submission, &*server.clock)?;
-    // Check for a repeated request before validating it, because validation could now fail for an update that has
-    // already started.
-    if let Some(response) = response_if_repeated(server, update, &submission, &events).await? {
-        return Ok(response);
-    }
-
-    require_configured(cluster, &server.config)?;
-    Box::pin(refuse_if_booked(&submission.request, &*server.log, &*server.clock)).await?;
-    let mut reasons = validate(&submission, &server.commands, &*server.log, &*server.clock).await;
-    reasons.extend(window::check_new(&submission.request));
-    if reasons.is_empty()
-        && is_planned_later(&submission.request, &*server.clock)
-        && let Some(handle) = server.handles.get(cluster)
-    {
-        match lasting_refusals(&submission, &server.commands, handle, &*server.log, &server.clock).await {
-            Ok(refusals) => reasons = refusals,
-            Err(error) => tracing::warn!(%error, "a request was not checked against the cluster"),
+    let checking = async {
+        if is_planned_later(&submission.request, &*server.clock)
+            && let Some(handle) = server.handles.get(&submission.request.cluster)
+        {
+            match lasting_refusals(&submission, &server.commands, handle, &*server.log, &server.clock).await {
+                Ok(reasons) if !reasons.is_empty() => return Err(NotSubmitted::Refused(reasons)),
+                Ok(_) => {}
+                Err(error) => tracing::warn!(%error, "a request was not checked against the cluster"),
+            }
         }
-    }
-    if !reasons.is_empty() {
-        return Err(reasons.into());
-    }
-
-    append(server, caller, update, cluster, events).await
+        Ok(())
+    };
+    request(server, caller, Some(update), &submission, checking).await
 }
 
-/// The response to a request whose `events` are stored already. `None` if the ID is unused.
-pub(super) async fn response_if_repeated(
-    server: &ServerState,
-    update: UpdateId,
-    submission: &Submission,
-    events: &[NewEvent],
-) -> Result<Option<Response>, ApiProblem> {
-    let stored = server.log.read(&update.stream(), Revision(0), 1).await?;
-    let Some(first) = stored.first() else { return Ok(None) };
-
-    if is_repeated(update, first, events) {
-        // Any user can compute that event's id.
-        let tracked = Tracked::read(&*server.log, &*server.clock, update).await.map_err(Failure::from)?;
-        list_if_repeated(&tracked, submission, &*server.log, &*server.clock).await?;
-        if is_operators(&*server.log, &tracked).await? {
-            return respond_again(server, update).await.map(Some);
-        }
-    }
-    Err(id_in_use(update))
-}
-
-pub(super) async fn respond_again(server: &ServerState, update: UpdateId) -> Result<Response, ApiProblem> {
-    respond(server, update, Duration::ZERO).await
-}
-
-pub(super) async fn append(
+/// Submits a request in the caller's name. `before_the_write` is awaited only if it is new, and valid.
+pub(super) async fn request(
     server: &ServerState,
     caller: &Caller,
-    update: UpdateId,
-    cluster: &ClusterName,
-    mut events: Vec<NewEvent>,
+    id: Option<UpdateId>,
+    submission: &Submission,
+    before_the_write: impl Future<Output = Result<(), NotSubmitted>>,
 ) -> Result<Response, ApiProblem> {
-    let mut terms = server.config.store_terms(cluster);
-    if let Some(handle) = server.handles.get(cluster) {
-        let (members, reported) = tokio::join!(gossiped_members(&*handle.admin, &handle.seeds), handle.store_terms());
-        record_members(&mut events, &members);
-        terms.cluster_has_users |= reported.cluster_has_users;
-    }
+    let cluster = &submission.request.cluster;
+    let prepare = async {
+        before_the_write.await?;
+        Ok(match server.handles.get(cluster) {
+            Some(handle) => SeenCluster::through(handle).await,
+            None => SeenCluster { members: Vec::new(), terms: server.config.store_terms(cluster) },
+        })
+    };
 
-    require_protection(&*server.log, cluster, terms).await?;
-    match requests::submit(&caller.log(&*server.log), update, cluster, &events).await {
-        Ok(()) => respond(server, update, RESPONSE_TIMEOUT).await,
-        Err(AppendError::Conflict { .. }) => Err(id_in_use(update)),
-        Err(error @ (AppendError::Unavailable { .. } | AppendError::Unknown { .. })) => Err(ApiProblem::new(
+    let log = caller.log(&*server.log);
+    match Box::pin(submit(id, submission, &server.commands, prepare, &log, &*server.clock)).await {
+        Ok(Submitted { update, is_repeat: true }) => respond_again(server, update).await,
+        Ok(Submitted { update, is_repeat: false }) => respond(server, update, RESPONSE_TIMEOUT).await,
+        Err(NotSubmitted::Refused(reasons)) => Err(reasons.into()),
+        Err(NotSubmitted::InUse(update)) => Err(id_in_use(update)),
+        Err(NotSubmitted::Unconfirmed(update, error)) => Err(ApiProblem::new(
             StatusCode::SERVICE_UNAVAILABLE,
             error.to_string(),
             format!(
@@ -211,8 +169,12 @@ pub(super) async fn append(
                 path_of(update)
             ),
         )),
-        Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => Err(Failure::from(error).into()),
+        Err(NotSubmitted::Failed(failure)) => Err(failure.into()),
     }
+}
+
+pub(super) async fn respond_again(server: &ServerState, update: UpdateId) -> Result<Response, ApiProblem> {
+    respond(server, update, Duration::ZERO).await
 }
 
 fn path_of(update: UpdateId) -> String {

@@ -1,16 +1,18 @@
 //! A seeded property: whichever way a request arrives, a worker reads the same `UpdateRequested` and `Spec`, or the
-//! request is refused with the name of the field.
+//! request is refused with the name of the field. A request that may not run gets the same code each way.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use esdb_rollout::cli::{CliCommand, ClusterPolls, CommandLine, capture_output, start};
+use esdb_rollout::cli::{CliCommand, ClusterPolls, CommandLine, apply, capture_output, start};
 use esdb_rollout::config::Config;
-use esdb_rollout::domain::ids::{Revision, StreamName};
+use esdb_rollout::domain::ids::{Revision, StreamName, UpdateId};
 use esdb_rollout::event::UpdateRequested;
 use esdb_rollout::ports::{AppendError, Appended, EventLog, Expected, NewEvent, ReadError, StoredEvent};
 use esdb_rollout::serve::{Access, beside};
+use esdb_rollout::store::index;
+use esdb_rollout::worker::NoCommands;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::event::Spec;
 use esdb_rollout_core::ports::wrapper::LogWrapper;
@@ -18,6 +20,7 @@ use esdb_rollout_core::update::Update;
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::world::Random;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::support::free_addresses;
 
@@ -129,7 +132,6 @@ fn draw(r: &mut Random) -> (Value, Option<Vec<String>>) {
 
     let (strategy, option) = r.pick(&operations).unwrap();
     let n = 5 + r.below(50);
-    let id = r.uuid();
     let if_resize = |percent: u32| if strategy.contains("TypeUpdate") { percent } else { 0 };
     let only = |wanted: &str| if strategy == wanted { 100 } else { 0 };
     let time = format!("2027-06-01T02:{n:02}:00Z");
@@ -153,7 +155,6 @@ fn draw(r: &mut Random) -> (Value, Option<Vec<String>>) {
         (50, "window", window, format!("window=0 2 * * SAT/{n}/Europe/Madrid")),
         (50, "dwellSeconds", json!(n), format!("dwell={n}")),
         (50, "acceptDowntime", json!(true), "accept-downtime".into()),
-        (5, "supersedes", json!(id), format!("supersede={id}")),
         (50, "why", json!(" More Memory"), "why= More Memory".into()),
         (20, "resumes", json!([{ "node": "esdb-2", "done": true, "originalPriority": n }]), String::new()),
     ];
@@ -252,12 +253,6 @@ async fn every_entry_point_reads_the_same_request_or_names_the_field() {
     }
 
     let clients = Clients { rig, store, config, api, http: reqwest::Client::new() };
-    let window = json!({ "cron": "0 2 8-14 * SAT", "minutes": 60, "timeZone": "UTC" });
-    let either_day = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "window": window });
-    for reading in clients.sent(&either_day).await {
-        assert_names(&reading, &["0 2 * * SAT#2"], &either_day);
-    }
-
     for seed in 0..100 {
         let r = &mut Random::named(seed, "request");
         let (document, options) = draw(r);
@@ -292,5 +287,95 @@ async fn every_entry_point_reads_the_same_request_or_names_the_field() {
         for reading in clients.sent(&strict).await {
             assert_names(&reading, &["ticket"], &strict);
         }
+    }
+}
+
+/// Runs `start` or `apply` with a document, and returns its refusal.
+async fn refusal_of(command: &[&str], document: &Value, rig: &Rig, config: &Config) -> String {
+    capture_output();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, document.to_string()).unwrap();
+    let from = format!("--from={}", file.path().display());
+
+    let result = match CommandLine::read_from([&["x"], command, &[&from]].concat()).unwrap().command {
+        CliCommand::Start(args) => {
+            let polls = ClusterPolls { config, clients: None, clock: &*rig.clock };
+            Box::pin(start::execute(args, async |_| Err("no access to EC2".to_owned()), None, &*rig.log, &polls)).await
+        }
+        CliCommand::Apply(args) => {
+            let (_signals, interrupts) = tokio::sync::watch::channel(apply::Interrupt::None);
+            let foreground = apply::Foreground::new(rig.worker(1), Arc::new(NoCommands), interrupts);
+            Box::pin(apply::run(&args, config, &foreground)).await
+        }
+        _ => unreachable!(),
+    };
+    result.expect_err("the request is refused").to_string()
+}
+
+#[tokio::test]
+async fn a_request_that_may_not_run_gets_the_same_code_from_each_client_and_from_a_worker() {
+    let rig = Rig::new(quick_world(77));
+    let config = Config::parse("x.toml".as_ref(), "[clusters.prod]\ntls = false\nseeds = ['10.0.1.1:2113']").unwrap();
+    let api: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
+    let _worker =
+        rig.spawn_worker(beside(rig.worker(0), &config, Default::default(), api, Access::for_one("ada", TOKEN)));
+
+    let mut numbers = 1..;
+    let mut append = async |data: &Value| {
+        let id = Uuid::from_u128(numbers.next().unwrap());
+        let event = NewEvent { id, event_type: "UpdateRequested".into(), data: data.clone(), metadata: json!({}) };
+        while rig.log.append(&UpdateId(id).stream(), Expected::NoStream, vec![event.clone()]).await.is_err() {}
+        Rig { update: UpdateId(id), ..rig.share() }
+    };
+    let resize = |fields: &Value| {
+        let mut document = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
+        document.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+        document
+    };
+
+    let booked = json!({ "notBefore": "2030-01-01T00:00:00Z" });
+    append(&resize(&booked)).await;
+    let of_another_cluster = append(&resize(&json!({ "cluster": "test" }))).await.update;
+    while index::end(&*rig.log).await != Ok(Revision(3)) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+
+    let window = |cron| json!({ "window": { "cron": cron, "minutes": 60, "timeZone": "UTC" } });
+    let limit = json!({
+        "strategy": "Ec2InstanceTypeUpdateWithOptions",
+        "notBefore": "2025-12-31T23:55:00Z",
+        "startWithinSeconds": 60,
+    });
+    for (fields, code) in [
+        (json!({ "strategy": "Ec2InstanceRestart" }), "targetTypeNotWanted"),
+        (json!({ "replicasTogether": true }), "unsupportedField"),
+        (json!({ "dwellSeconds": 1e8 }), "badNumber"),
+        (window("0 2 30 2 *"), "badWindow"),
+        (window("0 2 8-14 * SAT"), "badWindow"),
+        (json!({ "notBefore": "2025-01-01T00:00:00Z" }), "startMissed"),
+        (limit, "startMissed"),
+        (
+            json!({ "strategy": "Ec2InstanceReboot", "targetInstanceType": null, "planDigest": "9f86d081884c7d65" }),
+            "planDigestDiffers",
+        ),
+        (json!({ "supersedes": Uuid::max() }), "supersedesUnknown"),
+        (json!({ "supersedes": of_another_cluster }), "supersedesOtherCluster"),
+        (booked, "alreadyBooked"),
+    ] {
+        let document = resize(&fields);
+        let post = reqwest::Client::new().post(format!("http://{api}/api/updates")).bearer_auth(TOKEN).json(&document);
+        // Without an ID, `apply` would continue the equal booking.
+        let apply = ["apply", "--yes", "--id=00000000-0000-0000-0000-0000000000ff"];
+        let refusals = [
+            refusal_of(&["start"], &document, &rig, &config).await,
+            refusal_of(&apply, &document, &rig, &config).await,
+            post.send().await.unwrap().text().await.unwrap(),
+        ];
+        for refusal in refusals {
+            assert!(refusal.contains(&format!("{code}: ")) && !refusal.contains("was refused"), "{code}: {refusal}");
+        }
+
+        let stream = append(&document).await.until_end(Duration::from_secs(60)).await;
+        assert_eq!(stream.expect_rejected().reasons[0].code, code, "{stream}");
     }
 }

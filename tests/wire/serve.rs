@@ -900,7 +900,7 @@ async fn write_completed_updates(rig: &Rig, count: u128) {
         events.extend(encode_facts(update, std::slice::from_ref(&completed), Some(first), &writer, at).unwrap());
         while rig.log.append(&update.stream(), Expected::NoStream, events.clone()).await.is_err() {}
 
-        let release = Release { update, unreviewed: None };
+        let release = Release { update, unreviewed: None, summary: None };
         for event in [AdmissionEvent::UpdateAdmitted(Admission { update }), AdmissionEvent::UpdateReleased(release)] {
             let event = encode_admission(&cluster, &event, last_admission, &writer, at).unwrap();
             let stream = cluster.admission_stream();

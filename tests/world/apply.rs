@@ -515,7 +515,7 @@ async fn other_requests_are_left_to_a_standing_worker() {
     // The checkpoint passes the command's own request, and holds the other one.
     let checkpoint = Checkpoint::read(&*fixture.rig.log).await.unwrap().record.unwrap();
     assert_eq!(checkpoint.waiting, [other.update]);
-    assert_eq!(checkpoint.first_unprocessed().0, 2);
+    assert_eq!(checkpoint.first_unprocessed().0, 3, "the mark and two entries");
 
     // A standing worker runs that request.
     let (_worker, _stop) = fixture.rig.spawn(1);

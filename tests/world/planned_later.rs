@@ -8,7 +8,7 @@ use esdb_rollout::domain::ids::UpdateId;
 use esdb_rollout::event::{Severity, UpdateRequested};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::sim::model::WorldConfig;
-use esdb_rollout::store::bookings::{Search, waiting};
+use esdb_rollout::store::waiting::{self, Search};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 use tokio::time::sleep;
@@ -92,7 +92,7 @@ async fn a_scheduled_request_is_refused_at_once_for_its_server_version_and_when_
 }
 
 async fn bookings(rig: &Rig) -> Vec<UpdateId> {
-    let bookings = waiting(&*rig.log, &*rig.clock, &["prod".into()], Search::All).await.unwrap();
+    let bookings = waiting::bookings(&*rig.log, &*rig.clock, &["prod".into()], Search::All).await.unwrap();
     bookings.iter().map(|tracked| tracked.update).collect()
 }
 

@@ -13,7 +13,7 @@ use esdb_rollout::exit::Exit;
 use esdb_rollout::lifecycle::state::End;
 use esdb_rollout::ports::Expected;
 use esdb_rollout::worker::StartPoint;
-use esdb_rollout::{missing_worker, rejected_requests};
+use esdb_rollout::{RejectedRequests, missing_worker};
 use esdb_rollout_rig::{Rig, quick_world, request};
 use serde_json::json;
 use tokio::sync::watch;
@@ -55,11 +55,16 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
 
     // It is listed among the refused requests of its own cluster only.
     let clusters = [ClusterName::from("prod")];
-    let requests = rejected_requests(&*rig.log, &*rig.clock, &clusters, 5, |_| ()).await.unwrap();
+    let rejected_of = async |clusters: &[_]| {
+        let mut requests = RejectedRequests::new(clusters.to_vec(), 5);
+        requests.refresh(&*rig.log, &*rig.clock, |_| ()).await.unwrap();
+        requests.rejected
+    };
+    let requests = rejected_of(&clusters).await;
     let [rejected] = requests.as_slice() else { panic!("{requests:?}") };
     assert!(message.contains(&rejected.update.to_string()));
     assert!(matches!(rejected.state().end, Some(End::Rejected(_))));
-    assert!(rejected_requests(&*rig.log, &*rig.clock, &["test".into()], 5, |_| ()).await.unwrap().is_empty());
+    assert!(rejected_of(&["test".into()]).await.is_empty());
 
     // The id can be omitted while only one update runs, and abbreviated while the prefix is unique.
     let find = async |prefix: Option<String>| {

@@ -11,10 +11,12 @@ use esdb_rollout::event::*;
 use esdb_rollout::lifecycle::state::{End, State};
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::{ExpectedRevision, Fault, Write};
+use esdb_rollout::store::admission::superseding_update;
 use esdb_rollout::store::checkpoint::Checkpoint;
 use esdb_rollout::store::reads::read_all;
+use esdb_rollout::store::reads::recent_admissions;
 use esdb_rollout::views::why::Why;
-use esdb_rollout::worker::{StartPoint, Stop, WorkerError, superseding_update};
+use esdb_rollout::worker::{StartPoint, Stop, WorkerError};
 use esdb_rollout_rig::bomb::{Bomb, When, mined};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world, request};
 use serde_json::json;
@@ -607,12 +609,11 @@ async fn the_new_requests_conditions_do_not_delay_the_end_of_the_old_update() {
     let next = another(&rig, 77);
     next.append(request_with(json!({ "supersedes": rig.update, "notBefore": "2026-01-01T01:00:00Z" })).into(), 2).await;
 
-    let stream = rig.until_end(Duration::from_secs(600)).await;
-    assert!(matches!(stream.state().end, Some(End::Superseded(_))));
-
-    next.until("WorkerAssigned", 1).await;
+    // The booking claims nothing, so the old update is only cancelled, and the cluster is free.
+    rig.until_end(Duration::from_secs(600)).await.assert_verdict("cancelled");
     tokio::time::sleep(Duration::from_secs(1200)).await;
-    assert_eq!(next.read().await.recorded().len(), 2, "the update waits for notBefore: {}", next.read().await);
+    assert_eq!(next.read().await.recorded().len(), 1, "the booking waits: {}", next.read().await);
+    assert_eq!(recent_admissions(&*rig.log, &"prod".into()).await.unwrap().active, None);
 
     // The second update is superseded too, by a request whose plan digest does not match and which is then rejected.
     let third = another(&rig, 78);
@@ -720,5 +721,5 @@ async fn a_waiting_request_describes_the_operation_of_its_predecessor() {
     let leader = old.world.with(|w| w.leader().unwrap());
     old.world.write(leader, true, old.update.stream().as_str(), ExpectedRevision::Any, Write::Delete).await;
     let why = waiting(&new).await.unwrap();
-    assert!(why.detail.contains("noRequest"), "{}", why.detail);
+    assert!(why.detail.contains("will be rejected with supersedesUnknown"), "{}", why.detail);
 }

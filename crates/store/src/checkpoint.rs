@@ -7,9 +7,9 @@ use uuid::Uuid;
 use crate::codec::access::{event_after, with_random_id};
 use crate::codec::{CHECKPOINT, CheckpointMoved};
 use crate::domain::ids::{CHECKPOINT_STREAM, Revision, StreamName};
-use crate::index;
 use crate::locks::lock_own;
 use crate::ports::{AppendError, EventLog, Expected, Position, ReadError};
+use crate::{index, mark};
 
 /// How many write conflicts an initialisation retries.
 const MAX_CONFLICTS: u32 = 5;
@@ -18,7 +18,7 @@ const MAX_CONFLICTS: u32 = 5;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoint {
     pub revision: Option<Revision>,
-    /// `None` until the event store is initialised.
+    /// `None` until the event store is initialised. If the stream has been deleted, it is the [mark](crate::mark)'s.
     pub record: Option<CheckpointMoved>,
 }
 
@@ -28,9 +28,14 @@ pub fn stream() -> StreamName {
 
 impl Checkpoint {
     pub async fn read(log: &dyn EventLog) -> Result<Self, ReadError> {
-        let Some(last) = log.read_last(&stream()).await? else { return Ok(Self::default()) };
-        let record = if last.event_type == CHECKPOINT { CheckpointMoved::deserialize(&last.data).ok() } else { None };
-        Ok(Self { revision: Some(last.revision), record })
+        let last = log.read_last(&stream()).await?;
+        let revision = last.as_ref().map(|last| last.revision);
+        let stored = last.filter(|last| last.event_type == CHECKPOINT);
+        let record = match stored.and_then(|stored| CheckpointMoved::deserialize(&stored.data).ok()) {
+            Some(record) => Some(record),
+            None => mark::read(log).await?,
+        };
+        Ok(Self { revision, record })
     }
 
     /// Replaces this checkpoint, unless another process has done so.
@@ -51,22 +56,25 @@ pub async fn is_initialised(log: &dyn EventLog) -> Result<bool, ReadError> {
     Ok(Checkpoint::read(log).await?.record.is_some())
 }
 
-/// Writes the first checkpoint, so that workers process only later requests. Returns whether there was none.
-pub async fn initialise(log: &dyn EventLog, random: Uuid) -> Result<bool, AppendError> {
+/// Writes the first checkpoint and the mark, so that workers process only later requests. Returns that checkpoint, unless
+/// there was one. A deleted one is restored from the mark.
+pub async fn initialise(log: &dyn EventLog, random: Uuid) -> Result<Option<CheckpointMoved>, AppendError> {
     let mut conflicts = 0;
     loop {
         let checkpoint = Checkpoint::read(log).await?;
-        if checkpoint.record.is_some() {
-            return Ok(false);
-        }
-
-        let position = if log.has_users().await { None } else { log.end_of_log().await? };
-        let record = CheckpointMoved {
-            next_entry: Some(index::end(log).await?),
-            ..CheckpointMoved::from(position.unwrap_or(Position::START))
+        let record = match &checkpoint.record {
+            Some(_) if checkpoint.revision.is_some() => return Ok(None),
+            Some(marked) => marked.clone(),
+            None => {
+                let position = if log.has_users().await { None } else { log.end_of_log().await? };
+                let next_entry = Some(index::end(log).await?);
+                CheckpointMoved { next_entry, ..CheckpointMoved::from(position.unwrap_or(Position::START)) }
+            }
         };
+
         match checkpoint.replace(log, &record, random).await {
-            Ok(()) => return Ok(true),
+            Ok(()) if checkpoint.record.is_some() => return Ok(None),
+            Ok(()) => return mark::write(log, &record).await.map(|()| Some(record)),
             Err(AppendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
             Err(error) => return Err(error),
         }

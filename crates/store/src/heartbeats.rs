@@ -28,6 +28,10 @@ impl StandingWorker {
         self.heartbeat.clusters.contains(cluster)
     }
 
+    pub fn has_wrong_clock(&self, cluster: &ClusterName) -> bool {
+        self.heartbeat.clock_differs_for.contains(cluster)
+    }
+
     /// Whether it has not missed its lease, if its clock agrees with the reader's.
     pub fn is_live(&self) -> bool {
         self.age < LEASE
@@ -68,18 +72,23 @@ async fn read_worker(
         Err(error) => return Err(error),
     };
 
-    let age = Duration::try_from(now.duration_since(written_at(&last))).unwrap_or_default();
-    let heartbeat = heartbeat_of(Some(&last)).filter(|heartbeat| heartbeat.worker == *name);
-    Ok(heartbeat.map(|heartbeat| StandingWorker { heartbeat, revision: last.revision, age }))
+    let Some(heartbeat) = heartbeat_of(Some(&last)).filter(|heartbeat| heartbeat.worker == *name) else {
+        return Ok(None);
+    };
+    let sent_at = if heartbeat.clock_differs_for.is_empty() { written_at(&last) } else { last.created };
+    let age = Duration::try_from(now.duration_since(sent_at)).unwrap_or_default();
+    Ok(Some(StandingWorker { heartbeat, revision: last.revision, age }))
 }
 
-/// A standing worker that serves the cluster, and is sending heartbeats.
+/// A standing worker that serves the cluster, and is sending heartbeats. One whose clock is right comes first.
 pub async fn running_worker(
     log: &dyn EventLog,
     cluster: &ClusterName,
     now: Timestamp,
 ) -> Result<Option<StandingWorker>, ReadError> {
-    Ok(standing_workers(log, now).await?.into_iter().find(|worker| worker.is_live() && worker.serves(cluster)))
+    let workers = standing_workers(log, now).await?.into_iter();
+    let running = workers.filter(|worker| worker.is_live() && worker.serves(cluster));
+    Ok(running.min_by_key(|worker| worker.has_wrong_clock(cluster)))
 }
 
 /// Whether a standing worker has served the cluster in the last day.

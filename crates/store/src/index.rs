@@ -99,22 +99,24 @@ pub async fn read_latest(log: &dyn EventLog, count: u64) -> Result<Entries, Read
     read_from(log, Revision(end.0.saturating_sub(count))).await
 }
 
-/// Searches the index from its end, where a request usually is.
 pub async fn contains(log: &dyn EventLog, update: UpdateId) -> Result<bool, ReadError> {
-    let is_its_entry = |event: &StoredEvent| Listing::decode(event).is_some_and(|listing| listing.update == update);
-    let Some(last) = last_entry(log).await? else { return Ok(false) };
-    if is_its_entry(&last) {
-        return Ok(true);
-    }
+    let its_entry = |event: &StoredEvent| Listing::decode(event).filter(|listing| listing.update == update);
+    Ok(find_last(log, its_entry).await?.is_some())
+}
 
+/// Searches the index from its end, where a request usually is.
+pub(crate) async fn find_last<T>(
+    log: &dyn EventLog,
+    find: impl Fn(&StoredEvent) -> Option<T>,
+) -> Result<Option<T>, ReadError> {
+    let Some(last) = last_entry(log).await? else { return Ok(None) };
+    let mut found = find(&last);
     let mut end = last.revision.0;
-    while end > 0 {
+    while found.is_none() && end > 0 {
         let start = end.saturating_sub(PAGE);
         let page = log.read(&stream(), Revision(start), (end - start) as usize).await?;
-        if page.iter().any(is_its_entry) {
-            return Ok(true);
-        }
+        found = page.iter().rev().find_map(&find);
         end = start;
     }
-    Ok(false)
+    Ok(found)
 }

@@ -7,7 +7,7 @@
 use esdb_rollout_core::{codec, domain, event, lease, lifecycle, plan, ports, update};
 use esdb_rollout_views as views;
 
-pub mod bookings;
+pub mod admission;
 pub mod checkpoint;
 pub mod freeze;
 pub mod heartbeats;
@@ -15,6 +15,7 @@ pub mod index;
 pub mod last_error;
 pub mod lock_test;
 pub mod locks;
+pub mod mark;
 pub mod names;
 pub mod offer;
 pub mod protection;
@@ -23,5 +24,6 @@ pub mod reads;
 pub mod requests;
 pub mod status;
 pub mod streams;
+pub mod summaries;
 pub mod tracked;
 pub mod waiting;

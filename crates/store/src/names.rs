@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
-use crate::bookings::{Search, waiting};
 use crate::codec::Admissions;
 use crate::domain::ids::ClusterName;
 use crate::event::Event;
@@ -18,6 +17,7 @@ use crate::plan::PlannedName;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::reads::recent_admissions;
 use crate::tracked::{Tracked, concurrently};
+use crate::waiting::{Search, bookings};
 
 /// The names that have a plan, including the `configured` ones. A name whose streams are deleted or forbidden is passed
 /// over.
@@ -51,7 +51,7 @@ pub async fn planned_names(
     }
 
     let names = Vec::from_iter(planned.iter().map(|planned| planned.name.clone()));
-    let bookings = if_readable(waiting(log, clock, &names, Search::Listed).await)?;
+    let bookings = if_readable(bookings(log, clock, &names, Search::Listed).await)?;
     for planned in &mut planned {
         let its_bookings = bookings.iter().filter(|booking| booking.is_for(&planned.name));
         planned.bookings = its_bookings.map(|booking| booking.update).collect();

@@ -223,7 +223,7 @@ pub async fn record(
 
 /// Writes the first checkpoint and the first offer.
 async fn initialise(log: &dyn EventLog, fresh: UpdateId) -> Result<(), AppendError> {
-    if !checkpoint::initialise(log, fresh.0).await? {
+    if checkpoint::initialise(log, fresh.0).await?.is_none() {
         return Ok(());
     }
 

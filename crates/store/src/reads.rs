@@ -84,6 +84,31 @@ pub async fn is_deleted(log: &dyn EventLog, update: UpdateId) -> Result<bool, Re
     }
 }
 
+/// Whether a stream was deleted or truncated.
+pub async fn has_lost_events(log: &dyn EventLog, stream: &StreamName) -> Result<bool, ReadError> {
+    match log.read(stream, Revision(0), 1).await {
+        Ok(events) => match events.first() {
+            Some(first) => Ok(first.revision != Revision(0)),
+            None => may_hide_events(log, stream).await,
+        },
+        // It was deleted permanently.
+        Err(ReadError::Refused { .. }) => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
+/// Whether the stream's metadata explains why it reads as empty. A soft delete sets `$tb` too.
+async fn may_hide_events(log: &dyn EventLog, stream: &StreamName) -> Result<bool, ReadError> {
+    let metadata = match log.read_last(&stream.metadata_stream()).await {
+        Ok(Some(last)) => last.data,
+        // A requester needs no access to metadata unless the event store uses locks.
+        Ok(None) | Err(ReadError::Denied { .. }) => return Ok(false),
+        Err(error) => return Err(error),
+    };
+
+    Ok(["$tb", "$maxAge"].iter().any(|key| metadata[key].as_u64().is_some_and(|value| value > 0)))
+}
+
 /// Folds an update page by page with no size limit, so that a flood of commands in its stream cannot prevent a worker
 /// from bringing a node back.
 pub async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<State, ReadError> {

@@ -9,13 +9,14 @@ pub const REVIEW_STREAM: &str = "updateFailures";
 pub const NOTIFY_TEST_STREAM: &str = "updateWorkerNotifyTest";
 
 /// The event types that this program writes to the streams of [`all`].
-pub const OWN_EVENT_TYPES: [&str; 12] = [
+pub const OWN_EVENT_TYPES: [&str; 13] = [
     "AccessRestricted",
     "AwsEventsSeen",
     "CheckpointMoved",
     "ClusterFrozen",
     "ClusterThawed",
     "FailuresReviewed",
+    "IndexMarked",
     "NotifyTest",
     "ProbeReported",
     "UpdateAdmitted",

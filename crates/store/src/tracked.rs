@@ -8,7 +8,7 @@ use crate::event::PlannedMember;
 use crate::event::window::{in_words, is_open, next_opening};
 use crate::lifecycle::state::State;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::reads::{is_deleted, read_update};
+use crate::reads::{is_deleted, read_history, read_update};
 use crate::status::StatusReader;
 use crate::update::History;
 use crate::update::booking::Booking;
@@ -56,6 +56,19 @@ impl Tracked {
         let mut tracked = Self::empty(update);
         tracked.catch_up(log, clock).await.map_err(|error| UpdateError::Read(update, error))?;
         Ok(tracked)
+    }
+
+    /// Reads an update, which counts as deleted if the event store refuses that.
+    pub async fn read_unless_refused(
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+        update: UpdateId,
+    ) -> Result<Self, ReadError> {
+        match read_history(log, update, clock.now()).await {
+            Ok(history) => Ok(Self { update, history }),
+            Err(ReadError::Refused { .. }) => Ok(Self::empty(update)),
+            Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => Err(error),
+        }
     }
 
     /// Reads the events that have been appended since the last read, and returns their number.

@@ -1,16 +1,18 @@
-//! Finds the requests that may be waiting for a worker, as a worker would.
+//! Finds the requests that are waiting for a worker, as a worker would.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
+use crate::checkpoint::Checkpoint;
 use crate::codec::CheckpointMoved;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId};
 use crate::index;
 use crate::offer::offered;
-use crate::ports::{EventLog, Feed, Position, ReadError, StartFrom, StoredEvent};
-use crate::reads::recent_admissions;
+use crate::ports::{Clock, EventLog, Feed, Position, ReadError, StartFrom, StoredEvent};
+use crate::tracked::{Tracked, read_many};
 
 /// The time limit for reading `$all` from the checkpoint. Workers advance that, so there is usually little to read.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -18,62 +20,112 @@ const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum number of requests that are taken from `$all`. The newest are kept.
 const MAX_FROM_LOG: usize = 100;
 
+/// Where to look for requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Search {
+    /// The index, which has every request of our clients, and every one that a worker has seen.
+    Listed,
+    /// Also the requests that a worker is about to list.
+    All,
+}
+
 /// Requests that may be waiting, oldest first. Their streams tell whether they are.
 #[derive(Debug, Default)]
 pub struct Candidates {
-    pub requests: Vec<UpdateId>,
+    requests: Vec<UpdateId>,
     /// Why some may be missing.
-    pub interruption: Option<String>,
+    interruption: Option<String>,
 }
 
-/// The requests that the checkpoint holds, or has not reached.
-pub async fn candidates(
+/// The requests that have neither a lease holder nor an end, oldest first. That includes admitted ones that are queued.
+#[derive(Debug, Default)]
+pub struct Waiting {
+    pub requests: Vec<Tracked>,
+    /// Why some may be missing.
+    pub gaps: Vec<String>,
+}
+
+impl Candidates {
+    /// Reads them, and keeps those of `clusters` that wait.
+    pub async fn read(
+        self,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+        clusters: &[ClusterName],
+    ) -> Result<Waiting, ReadError> {
+        let mut waiting = Waiting { requests: Vec::new(), gaps: Vec::from_iter(self.interruption) };
+        let mut reads = read_many(log, clock, self.requests);
+        while let Some((update, read)) = reads.next().await {
+            match read {
+                Ok(tracked) if tracked.state().awaits_worker() && clusters.iter().any(|c| tracked.is_for(c)) => {
+                    waiting.requests.push(tracked);
+                }
+                // A stream that refuses reads has been deleted.
+                Ok(_) | Err(ReadError::Refused { .. }) => {}
+                Err(error @ ReadError::Denied { .. }) => waiting.gaps.push(format!("update {update}: {error}")),
+                Err(error @ ReadError::Unavailable { .. }) => return Err(error),
+            }
+        }
+        Ok(waiting)
+    }
+}
+
+/// The waiting requests of these clusters. In an event store that is not initialised, workers process none.
+pub async fn requests(
     log: &dyn EventLog,
-    checkpoint: &CheckpointMoved,
+    clock: &dyn Clock,
     clusters: &[ClusterName],
-) -> Result<Candidates, ReadError> {
+    search: Search,
+) -> Result<Waiting, ReadError> {
+    let Some(checkpoint) = Checkpoint::read(log).await?.record else { return Ok(Waiting::default()) };
+
     // An unlisted request is looked for first, because a worker may list it meanwhile.
-    let unlisted = if log.has_users().await {
-        Candidates { requests: Vec::from_iter(offered(log).await?), interruption: None }
-    } else {
-        requests_in_log(log, checkpoint.position()).await
+    let unlisted = match search {
+        Search::Listed => Candidates::default(),
+        Search::All if log.has_users().await => {
+            Candidates { requests: Vec::from_iter(offered(log).await?), interruption: None }
+        }
+        Search::All => requests_in_log(log, checkpoint.position()).await,
     };
-    let mut requests = listed_candidates(log, checkpoint, clusters).await?;
+    let entries = index::read_from(log, checkpoint.first_unprocessed()).await?.entries;
+
+    let mut requests = checkpoint.waiting;
+    requests.extend(entries.iter().filter(|entry| entry.may_be_for(clusters)).map(|entry| entry.update));
     requests.extend(unlisted.requests);
-    Ok(Candidates { requests: without_repeats(requests), interruption: unlisted.interruption })
-}
-
-/// Those of the [`candidates`] that the index has.
-pub async fn listed_candidates(
-    log: &dyn EventLog,
-    checkpoint: &CheckpointMoved,
-    clusters: &[ClusterName],
-) -> Result<Vec<UpdateId>, ReadError> {
-    let listed = index::read_from(log, checkpoint.first_unprocessed()).await?.entries;
-    let mut requests = checkpoint.waiting.clone();
-    requests.extend(listed.iter().filter(|entry| entry.may_be_for(clusters)).map(|entry| entry.update));
-    Ok(without_repeats(requests))
-}
-
-fn without_repeats(mut requests: Vec<UpdateId>) -> Vec<UpdateId> {
     let mut seen = BTreeSet::new();
     requests.retain(|update| seen.insert(*update));
+    Candidates { requests, interruption: unlisted.interruption }.read(log, clock, clusters).await
+}
+
+/// Those of the [`requests`] that are bookings, in the order in which they start.
+pub async fn bookings(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    clusters: &[ClusterName],
+    search: Search,
+) -> Result<Vec<Tracked>, ReadError> {
+    Ok(bookings_among(requests(log, clock, clusters, search).await?.requests))
+}
+
+pub fn bookings_among(mut requests: Vec<Tracked>) -> Vec<Tracked> {
+    requests.retain(|request| request.booking().is_some());
+    requests.sort_by_key(|request| request.booking().map(|booking| booking.turn()));
     requests
 }
 
 /// Whether a worker that starts from this checkpoint processes a request.
-pub async fn is_found(log: &dyn EventLog, checkpoint: &CheckpointMoved, update: UpdateId) -> Result<bool, ReadError> {
-    let has_users = log.has_users().await;
-    if precedes(log, update, checkpoint.ignored_until(has_users)).await? {
-        return Ok(false);
+pub async fn is_found(log: &dyn EventLog, checkpoint: &CheckpointMoved, request: &Tracked) -> Result<bool, ReadError> {
+    let update = request.update;
+    if checkpoint.waiting.contains(&update) {
+        return Ok(true);
     }
 
-    let needs_no_entry = if has_users {
+    let needs_no_entry = if log.has_users().await {
         offered(log).await? == Some(update)
     } else {
-        !precedes(log, update, checkpoint.position()).await?
+        !checkpoint.follows(request.state().request_order)
     };
-    if needs_no_entry || checkpoint.waiting.contains(&update) {
+    if needs_no_entry {
         return Ok(true);
     }
     let listed = index::read_from(log, checkpoint.first_unprocessed()).await?;
@@ -111,26 +163,4 @@ fn track_request(requests: &mut Vec<UpdateId>, event: &StoredEvent) {
     if requests.len() > MAX_FROM_LOG {
         requests.remove(0);
     }
-}
-
-/// Whether an earlier release has passed a request without admitting it. See [`CheckpointMoved::ignored_until`].
-pub async fn is_passed(
-    log: &dyn EventLog,
-    update: UpdateId,
-    cluster: &ClusterName,
-    ignored_until: Position,
-) -> Result<bool, ReadError> {
-    if !precedes(log, update, ignored_until).await? {
-        return Ok(false);
-    }
-    Ok(recent_admissions(log, cluster).await?.active != Some(update))
-}
-
-/// Whether a request precedes a position of `$all`.
-async fn precedes(log: &dyn EventLog, update: UpdateId, position: Position) -> Result<bool, ReadError> {
-    if position == Position::START {
-        return Ok(false);
-    }
-    let first = log.read(&update.stream(), Revision(0), 1).await?;
-    Ok(first.first().and_then(|request| request.position).is_some_and(|requested_at| requested_at <= position))
 }

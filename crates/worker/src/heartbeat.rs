@@ -242,6 +242,8 @@ impl OwnHeartbeats {
 
     /// The heartbeat that follows `last`.
     fn next_heartbeat(&self, last: Option<&StoredEvent>, predecessors: &Elders, slot_state: &SlotState) -> Heartbeat {
+        let Worker { clusters, clock, .. } = &self.worker;
+        let has_wrong_clock = |name: &&ClusterName| clusters[*name].time(&**clock).is_disputed;
         let beat = WorkerHeartbeat {
             worker: self.worker.writer.worker.clone(),
             incarnation: self.worker.writer.incarnation,
@@ -250,6 +252,7 @@ impl OwnHeartbeats {
             commit: self.worker.log.origin().and_then(|origin| origin.commit.clone()),
             updates_in_hand: u32::try_from(slot_state.held.len()).ok(),
             handed_over: slot_state.handed_over.clone(),
+            clock_differs_for: self.served_clusters.iter().filter(has_wrong_clock).cloned().collect(),
         };
         let silent = predecessors
             .iter()

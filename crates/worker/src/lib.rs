@@ -10,6 +10,7 @@ use esdb_rollout_views as views;
 
 mod auto_scaling;
 mod backoff;
+mod clock_check;
 mod cluster_poller;
 mod commands;
 mod concurrent;
@@ -36,7 +37,6 @@ pub mod session;
 mod shared_instances;
 mod sleep_watch;
 mod slots;
-mod supersede;
 mod survey;
 mod survey_details;
 
@@ -63,7 +63,7 @@ pub use commands::{AroundNode, Commands, Job, NoCommands, RunResult, Terms, unkn
 pub use discovery::{StartPoint, advance_checkpoint};
 pub use heartbeat::beat_of;
 pub use inventory::read_inventory;
-pub use preview::{Preview, PreviewEnd, preview, preview_until};
+pub use preview::{Preview, lasting_refusals, preview};
 pub use probe::{Probe, WRITES_PREFIX};
 pub use probe_consent::probe_needs_consent;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT};
@@ -72,7 +72,6 @@ pub use scheduled_events::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
 pub use store::freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, frozen};
 pub use store::queue::{FailuresReviewed, Limits, Queue, REVIEWED, WhyQueued};
-pub use supersede::{rollback_dropped, superseding_update};
 pub use survey::{
     cluster_has_users, first_gossip, instance_at, read_membership, survey_members, survey_with_stale_entries,
 };
@@ -149,6 +148,9 @@ struct Shared {
     commands: Arc<dyn Commands>,
     /// The status of this worker's own heartbeats.
     beats: watch::Receiver<HeartbeatStatus>,
+    clock_check: Arc<clock_check::ClockCheck>,
+    /// Held while a booking for a later time is inspected, so that many of them do not flood EC2 or the event store.
+    inspection: Arc<Mutex<()>>,
 }
 
 /// The reason why a worker stopped without being asked to.
@@ -249,6 +251,8 @@ impl Worker {
             admission_signal: Arc::default(),
             commands,
             beats: beats.clone(),
+            clock_check: Arc::default(),
+            inspection: Arc::default(),
         };
 
         let mut services: JoinSet<Result<(), WorkerError>> = JoinSet::new();
@@ -265,12 +269,7 @@ impl Worker {
                     () = stop_requested(&mut stop) => return Ok(()),
                     from = discovery::first_checkpoint(&self, start) => from?,
                 };
-                let standing = discovery::Standing {
-                    commands: shared.commands.clone(),
-                    admission_signal: shared.admission_signal.clone(),
-                    wake: wake.clone(),
-                    beats: beats.clone(),
-                };
+                let standing = discovery::Standing { shared: shared.clone(), wake: wake.clone() };
                 services.spawn(discovery::run(worker(), standing, from));
                 services.spawn(discovery::protect_clusters(worker()).then(|()| std::future::pending()));
             }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use super::driver::Observations;
-use super::supersede::{AdmissionDecision, decide_admission};
 use super::{ClusterHandle, Neighbours};
 use crate::data_losses::load_earlier_updates;
 use crate::domain::ids::{Incarnation, UpdateId};
@@ -11,17 +10,21 @@ use crate::domain::reason::{self, Code};
 use crate::event::{Reason, UpdateRequested};
 use crate::lifecycle::limits::SURVEY_TIMEOUT;
 use crate::lifecycle::observed::{Observed, StoreSeen, Survey};
-use crate::plan::{Assessment, ResolvedSpec, Waiver};
+use crate::plan::{Assessment, ResolvedSpec, Waiver, is_lasting};
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::store::reads::recent_admissions;
+use crate::store::admission::{Purpose, Streams};
 use crate::survey::{SurveyRequest, environment};
 use crate::update::Update;
+use crate::update::admission::{Candidate, Cause, Verdict};
 
 /// The interval at which the observations are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// How long [`PreviewEnd::MembersObserved`] waits for a member that does not respond.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Enough for one survey of a cluster in which a node hangs, and for the wait for that node's gossip.
+const LASTING_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A placeholder id for the previewed update, which does not exist.
 const PLACEHOLDER_ID: UpdateId = UpdateId(uuid::Uuid::nil());
@@ -41,7 +44,7 @@ pub struct Preview {
 
 /// When a preview ends, although a check may still lack an observation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PreviewEnd {
+enum PreviewEnd {
     /// When a worker would time out.
     SurveyTimeout,
     /// After one survey, as soon as gossip has shown each member's role and version.
@@ -62,8 +65,37 @@ pub async fn preview(
     preview_until(PreviewEnd::SurveyTimeout, (cluster, neighbours), log, clock, spec, request, waivers).await
 }
 
+/// The reasons for which a request will be rejected whenever it is planned.
+///
+/// # Errors
+/// Describes why the cluster could not be surveyed from here.
+pub async fn lasting_refusals(
+    cluster: &ClusterHandle,
+    log: &dyn EventLog,
+    clock: &std::sync::Arc<dyn Clock>,
+    spec: &ResolvedSpec,
+    request: &UpdateRequested,
+    waivers: &[Waiver],
+) -> Result<Vec<Reason>, String> {
+    let neighbours = Neighbours::new();
+    let preview =
+        preview_until(PreviewEnd::MembersObserved, (cluster, &neighbours), log, clock, spec, request, waivers);
+    let Ok(Preview { assessment, survey, .. }) = tokio::time::timeout(LASTING_TIMEOUT, Box::pin(preview)).await else {
+        return Err(format!("the nodes or EC2 did not respond within {} s", LASTING_TIMEOUT.as_secs()));
+    };
+
+    // If no member has an instance, this machine probably has other AWS settings than the worker.
+    let lasting = Vec::from_iter(assessment.reasons.into_iter().filter(is_lasting));
+    if !survey.members.is_empty() && !lasting.is_empty() {
+        return Ok(lasting);
+    }
+
+    let mut survey_errors = survey.reasons.into_iter().map(|reason| reason.found).chain(survey.missing);
+    survey_errors.next().map_or(Ok(Vec::new()), Err)
+}
+
 /// Like [`preview`], but returns at `end` at the latest.
-pub async fn preview_until(
+async fn preview_until(
     end: PreviewEnd,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
     log: &dyn EventLog,
@@ -81,8 +113,13 @@ pub async fn preview_until(
     let for_request = Some(SurveyRequest { request, spec: requested.spec(), stored: None, log });
 
     let (AdmissionCheck { refused, ahead, is_booked }, (), (), ()) = tokio::join!(
-        check_admission(cluster, log, &**clock, requested, request),
-        known_restarts.load_known_restarts(&request.cluster, log),
+        check_admission(end, cluster, log, &**clock, requested, request),
+        async {
+            // No lasting check depends on them.
+            if end == PreviewEnd::SurveyTimeout {
+                known_restarts.load_known_restarts(&request.cluster, log).await;
+            }
+        },
         load_earlier_updates(&mut spec, &request.cluster, log, &**clock),
         Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested))
     );
@@ -166,39 +203,38 @@ struct AdmissionCheck {
 }
 
 async fn check_admission(
+    end: PreviewEnd,
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &dyn Clock,
     spec: &ResolvedSpec,
     request: &UpdateRequested,
 ) -> AdmissionCheck {
-    let mut refused = spec.validate(request, &cluster.policy.allowed_types);
-    let decided = async {
-        let admissions = recent_admissions(log, &request.cluster).await?;
-        let decision = decide_admission(log, clock, PLACEHOLDER_ID, request, &refused, &admissions).await?;
-        Ok((decision, admissions.active))
+    let candidate = Candidate::unstored(request, clock.wall()).validated(spec, &cluster.policy.allowed_types);
+    // The caller of a short preview has its own verdict.
+    let purpose = if end == PreviewEnd::SurveyTimeout { Purpose::First } else { Purpose::Repeated };
+    let (streams, unread) = match Streams::read(&candidate, purpose, log, clock).await {
+        Ok(streams) => (streams, None),
+        Err(error) => (Streams::default(), Some(not_read(&error))),
     };
 
-    let mut is_booked = request.starts_after(clock.wall());
-    let ahead = match decided.await {
-        Ok((AdmissionDecision::Admit | AdmissionDecision::AdmitInTurn | AdmissionDecision::AfterRelease(_), _)) => None,
-        Ok((AdmissionDecision::Booked, active)) => {
-            is_booked = true;
-            active
-        }
-        Ok((AdmissionDecision::Reject(reasons), active)) => {
-            let is_busy = reasons.iter().any(|reason| reason.code == reason::CLUSTER_BUSY);
-            let new_reasons: Vec<Reason> = reasons.into_iter().filter(|reason| !refused.contains(reason)).collect();
-            refused.extend(new_reasons);
-            if is_busy { active } else { None }
-        }
-        Ok((AdmissionDecision::Wait(active) | AdmissionDecision::Cancel { superseded: active, .. }, _)) => Some(active),
-        Err(error) => {
-            refused.push(not_read(&error));
-            None
-        }
-    };
-    AdmissionCheck { refused, ahead, is_booked }
+    let snapshot = streams.snapshot();
+    let verdict = candidate.place(&snapshot);
+    let mut refused = candidate.refusals(&snapshot);
+    // The checks compare the whole digest.
+    refused.retain(|reason| reason.code != reason::PLAN_DIGEST_DIFFERS);
+    if refused.is_empty()
+        && let Verdict::Reject(reasons) = &verdict
+    {
+        refused.clone_from(reasons);
+    }
+    refused.extend(unread);
+
+    let ahead = snapshot.active().filter(|active| active.state().end.is_none());
+    let waits_for_the_cluster = matches!(verdict, Verdict::Wait(Cause::Busy(_) | Cause::Freeze(_)))
+        && (ahead.is_some() || snapshot.claimant.is_some());
+    let is_booked = candidate.starts_later() || waits_for_the_cluster;
+    AdmissionCheck { refused, ahead: ahead.map(|ahead| ahead.id), is_booked }
 }
 
 fn not_read(error: &ReadError) -> Reason {

@@ -4,7 +4,6 @@
 
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::store::reads::fold_update;
-use crate::supersede::superseding_update;
 use crate::{StartPoint, Worker};
 
 /// Determines how a worker finds its updates. It does not affect how an update is executed.
@@ -39,7 +38,7 @@ impl Scope {
     /// A worker for one update also handles two kinds of update that would block its own, because there may be no other
     /// worker to do so. It ends an update that is being superseded by its own, and it releases the cluster of an update
     /// that has already ended.
-    pub async fn includes(&self, worker: &Worker, admitted: UpdateId, cluster: &ClusterName) -> bool {
+    pub async fn includes(&self, worker: &Worker, admitted: UpdateId) -> bool {
         let Scope::Update { update: own_update, .. } = self else { return true };
         if admitted == *own_update {
             return true;
@@ -50,9 +49,10 @@ impl Scope {
         let is_obstacle = match fold_update(log, admitted, clock.now()).await {
             Ok(state) if state.end.is_some() => Ok(true),
             Ok(state) if state.cancelled.is_none() => Ok(false),
-            Ok(_) => superseding_update(log, clock, admitted, cluster)
-                .await
-                .map(|superseding| superseding == Some(*own_update)),
+            Ok(_) => fold_update(log, *own_update, clock.now()).await.map(|own| {
+                let supersedes = own.request.as_ref().is_some_and(|request| request.supersedes == Some(admitted));
+                supersedes && own.awaits_worker() && own.cancelled.is_none()
+            }),
             Err(error) => Err(error),
         };
         is_obstacle.unwrap_or_else(|error| {

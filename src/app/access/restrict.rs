@@ -13,7 +13,7 @@ use crate::app::Warn;
 use crate::app::admissions::{admissions, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
-use crate::app::waiting_requests::{unassigned_requests, waiting_among};
+use crate::app::waiting_requests::{unassigned_requests, with_warnings};
 use crate::codec::access::{ADMINS_INIT, LOCKED_PERMISSIONS, Method, OPERATORS, Restriction, event_after};
 use crate::config::Config;
 use crate::domain::ids::{
@@ -44,7 +44,7 @@ pub(crate) async fn is_admin(log: &dyn EventLog) -> Result<bool, Failure> {
 
 /// How the configured clusters will be restricted.
 pub(crate) struct Restricting<'a> {
-    log: &'a dyn EventLog,
+    pub log: &'a dyn EventLog,
     config: &'a Config,
     pub method: Method,
     /// Whether the server may use stream policies. It may not reveal that, and then the streams are locked too.
@@ -172,7 +172,9 @@ impl<'a> Restricting<'a> {
         }
 
         match self.log.end_of_log().await {
-            Ok(_) => waiting_among(requests_in_log(self.log, position).await, self.log, clock, clusters, warn).await,
+            Ok(_) => {
+                with_warnings(requests_in_log(self.log, position).await.read(self.log, clock, clusters).await, warn)
+            }
             Err(ReadError::Denied { .. }) => {
                 warn("If a request of an earlier version is still waiting for a worker, make it again.");
                 Ok(Vec::new())

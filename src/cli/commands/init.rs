@@ -13,7 +13,7 @@ use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::store::tracked::Tracked;
-use crate::store::{checkpoint, index};
+use crate::store::{checkpoint, index, mark};
 use crate::views::screen::Screen;
 
 /// The default number of recent events that are searched for unprocessed requests.
@@ -23,8 +23,8 @@ const DEFAULT_LOOK_BACK: usize = 50_000;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 In an event store without users, a standing worker needs `init` once. Workers process only the requests that are made
-afterwards. Earlier ones are listed, so that you can `start` again those that you still want. Running `init` again is
-safe.
+afterwards. Earlier ones are listed and rejected, so that you can `start` again those that you still want. Running
+`init` again is safe, and restores a checkpoint that was deleted.
 
 If this is the first write to a cluster, the command asks. A script needs `allow_writes = true` in the cluster's
 configuration.
@@ -59,7 +59,11 @@ pub struct InitArgs {
 
 /// Initialises the event store, unless it already has a checkpoint. Neither grants nor restricts access.
 pub async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let is_new = set_checkpoint(args.dry_run, log).await?;
+    let is_new = !checkpoint::is_initialised(log).await?;
+    let unprocessed = if is_new { unprocessed(args.look_back, log, clock).await } else { Unprocessed::default() };
+    if !args.dry_run {
+        set_checkpoint(&unprocessed, log).await?;
+    }
     let outcome = match (is_new, args.dry_run) {
         (false, _) => "The event store is already initialised.",
         (true, true) => "Would initialise the event store. Workers would process later requests.",
@@ -67,50 +71,43 @@ pub async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
     };
     print_screen(&Screen::of_lines([outcome]))?;
 
-    finish_initialisation(is_new, args.dry_run, args.look_back, print_screen, log, clock).await?;
+    // The limit is part of an initialisation, and is worth a line only if it is added later.
+    let report_limit: Report = if is_new { |_| Ok(()) } else { print_screen };
+    limit_checkpoint_stream(args.dry_run, report_limit, log).await?;
+    unprocessed.report(print_screen, clock)?;
     Ok(Exit::Completed)
 }
 
-/// Initialises an event store without users for `apply`, which reports only ignored requests.
+/// Initialises an event store without users for `apply`, which reports only the requests that it rejects.
 pub(crate) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
+    if checkpoint::is_initialised(log).await? {
+        return Ok(());
+    }
+
+    let unprocessed = unprocessed(DEFAULT_LOOK_BACK, log, clock).await;
+    set_checkpoint(&unprocessed, log).await?;
+    limit_checkpoint_stream(false, |_| Ok(()), log).await?;
     let report = |screen: &Screen| {
         note_screen(screen);
         Ok(())
     };
-    if set_checkpoint(false, log).await? {
-        finish_initialisation(true, false, DEFAULT_LOOK_BACK, report, log, clock).await?;
-    }
-    Ok(())
+    unprocessed.report(report, clock)
 }
 
 /// Prints one line of a command's result.
 type Report = fn(&Screen) -> Result<(), Failure>;
 
-/// Sets the checkpoint unless there is one. Returns whether it is new, or would be.
-async fn set_checkpoint(dry_run: bool, log: &dyn EventLog) -> Result<bool, Failure> {
-    if dry_run {
-        return Ok(!checkpoint::is_initialised(log).await?);
-    }
-    checkpoint::initialise(log, fresh_id()).await.map_err(|error| Failure::from(error).during("setting the checkpoint"))
-}
-
-/// Limits the checkpoint's stream, and lists the requests that precede a checkpoint that `is_new`.
-async fn finish_initialisation(
-    is_new: bool,
-    dry_run: bool,
-    look_back: usize,
-    report: Report,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<(), Failure> {
-    // The limit is part of an initialisation, and is worth a line only if it is added later.
-    let report_limit: Report = if is_new { |_| Ok(()) } else { report };
-    limit_checkpoint_stream(dry_run, report_limit, log).await?;
-
-    if is_new {
-        list_unprocessed(look_back, report, log, clock).await?;
-    }
-    Ok(())
+/// Sets the checkpoint and the mark, and rejects the requests that precede them.
+async fn set_checkpoint(unprocessed: &Unprocessed, log: &dyn EventLog) -> Result<(), Failure> {
+    let setting = async {
+        let Some(first) = checkpoint::initialise(log, fresh_id()).await? else { return mark::complete(log).await };
+        // With users, the checkpoint has no position, so an unlisted request gets no response.
+        for request in &unprocessed.requests {
+            mark::reject_if_passed(log, request.update, Some(&first)).await?;
+        }
+        Ok(())
+    };
+    setting.await.map_err(|error| Failure::from(error).during("setting the checkpoint"))
 }
 
 /// Limits the checkpoint stream to one event, because only the latest checkpoint is used.
@@ -136,44 +133,55 @@ async fn limit_checkpoint_stream(dry_run: bool, report: Report, log: &dyn EventL
     }
 }
 
-/// Lists the requests that no worker will process because they precede the checkpoint.
-///
-/// This is best effort: a read error is printed, but does not fail `init`.
-async fn list_unprocessed(
-    look_back: usize,
-    report: Report,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<(), Failure> {
+/// The requests that no worker will process, because they precede the first checkpoint.
+#[derive(Default)]
+struct Unprocessed {
+    requests: Vec<Tracked>,
+    /// The number of events that were searched.
+    searched: usize,
+    /// Whether the log has earlier events.
+    is_cut: bool,
+}
+
+/// A read error is printed, but does not fail `init`.
+async fn unprocessed(look_back: usize, log: &dyn EventLog, clock: &dyn Clock) -> Unprocessed {
     let (updates, searched) = match recent_updates(log, look_back).await {
         Ok(found) => found,
         Err(error) => {
             note(&format!(
                 "cannot list unprocessed requests: {error}; resubmit any that you still want with `esdb-rollout start`"
             ));
-            return Ok(());
+            return Unprocessed::default();
         }
     };
 
-    let mut rows = Vec::new();
+    let mut requests = Vec::new();
     for update in updates {
         match Tracked::read_if_any(log, clock, update).await {
-            Ok(tracked) if is_unprocessed(&tracked) => rows.push(request_row(&tracked, clock)),
+            Ok(tracked) if tracked.state().awaits_worker() => requests.push(tracked),
             Ok(_) => {}
             Err(failure) => note(&failure.to_string()),
         }
     }
+    Unprocessed { requests, searched, is_cut: searched >= look_back }
+}
 
-    if rows.is_empty() {
-        if searched >= look_back {
-            note(&format!("No unprocessed requests in the last {}.", count(searched, "event")));
+impl Unprocessed {
+    fn report(&self, report: Report, clock: &dyn Clock) -> Result<(), Failure> {
+        let searched = count(self.searched, "event");
+        if self.requests.is_empty() {
+            if self.is_cut {
+                note(&format!("No unprocessed requests in the last {searched}."));
+            }
+            return Ok(());
         }
-        return Ok(());
+
+        note(&format!("Found {} in the last {searched}:", count(self.requests.len(), "unprocessed request")));
+        let rows = self.requests.iter().map(|request| request_row(request, clock));
+        report(&Screen::of_table(&["UNPROCESSED", "REQUESTED", "CLUSTER", "OPERATION", "BY"], rows))?;
+        note("These requests never run. Resubmit any that you still want with `esdb-rollout start`.");
+        Ok(())
     }
-    note(&format!("Found {} in the last {}:", count(rows.len(), "unprocessed request"), count(searched, "event")));
-    report(&Screen::of_table(&["UNPROCESSED", "REQUESTED", "CLUSTER", "OPERATION", "BY"], rows))?;
-    note("Workers ignore these requests. Resubmit any that you still want with `esdb-rollout start`.");
-    Ok(())
 }
 
 /// The updates of the latest events, newest first, and how many events were searched.
@@ -193,11 +201,6 @@ async fn recent_updates(log: &dyn EventLog, look_back: usize) -> Result<(Vec<Upd
     let mut seen = BTreeSet::new();
     updates.retain(|update| seen.insert(*update));
     Ok((updates, searched))
-}
-
-fn is_unprocessed(tracked: &Tracked) -> bool {
-    let state = tracked.state();
-    state.last.is_some() && state.holder.is_none() && state.end.is_none()
 }
 
 /// An update's ID, request time, cluster, operation and requester.

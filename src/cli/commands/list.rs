@@ -10,7 +10,7 @@ use crate::app::admissions::DELETED_MAX;
 use crate::app::failure::{Failure, skip_unreadable};
 use crate::app::names::cluster_named;
 use crate::app::poll::ClusterClients;
-use crate::app::rejected_requests::rejected_requests;
+use crate::app::rejected_requests::RejectedRequests;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::failure::ignore_broken_pipe;
@@ -27,6 +27,7 @@ use crate::domain::reason::EARLIER_DATA_LOSS;
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::admission::superseding_update;
 use crate::store::reads::read_recent_admissions;
 use crate::store::status::{Intervals, SEARCHED_FOR_A_RETRY, StatusReader, is_denied_in_time};
 use crate::store::tracked::{Tracked, concurrently, read_many};
@@ -36,7 +37,6 @@ use crate::views::screen::{Form, Screen, Text, ago};
 use crate::views::trouble::UpdateStatus;
 use crate::views::update_state::UpdateState;
 use crate::views::{plain, short_seconds};
-use crate::worker::superseding_update;
 
 /// How many clusters are read at a time. Each also reads several of its updates at a time.
 const CONCURRENT_CLUSTERS: usize = 6;
@@ -79,13 +79,11 @@ pub async fn execute(
     let limit = args.limit;
 
     let total_limit = limit.saturating_mul(clusters.len());
-    // One more than the limit is read, to tell whether the list is cut.
-    let (unassigned, mut rejected) = tokio::try_join!(
-        unassigned_requests(log, clock, &clusters, note),
-        rejected_requests(log, clock, &clusters, total_limit.saturating_add(1), note)
-    )?;
-    let mut listed = UpdateList { is_cut: rejected.len() > total_limit, ..UpdateList::default() };
-    rejected.truncate(total_limit);
+    let mut requests = RejectedRequests::new(clusters.clone(), total_limit);
+    let (unassigned, ()) =
+        tokio::try_join!(unassigned_requests(log, clock, &clusters, note), requests.refresh(log, clock, note))?;
+    let RejectedRequests { rejected, has_earlier, .. } = requests;
+    let mut listed = UpdateList { is_cut: has_earlier && rejected.len() == total_limit, ..UpdateList::default() };
 
     let unassigned = &unassigned;
     let of_cluster = |cluster| async move {

@@ -22,7 +22,7 @@ use crate::cli::output::format::Output;
 use crate::cli::output::print::{form, note, print, print_screen};
 use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
-use crate::event::{Reason, window};
+use crate::event::Reason;
 use crate::exit::Exit;
 use crate::lifecycle::limits::SURVEY_TIMEOUT;
 use crate::ports::{Clock, EventLog};
@@ -134,8 +134,7 @@ pub(crate) async fn show(
     let no_worker = async {
         if standing_worker { missing_worker(log, &*clock, &request.cluster, note).await } else { local_refusal }
     };
-    let refusal = futures::future::join(no_worker, permissions)
-        .map(|(no_worker, denial)| window::check_new(request).or(no_worker).or(denial));
+    let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
     let planning = std::pin::pin!(make_plan(&submission, &commands, target, log, &clock, refusal));
     let ((mut plan, sizes), (), first_writes) = tokio::join!(
         with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),

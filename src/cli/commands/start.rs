@@ -5,47 +5,42 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::FutureExt;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
-use crate::app::bookings::{booking_lines, refuse_if_booked};
+use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
 use crate::app::missing_worker::missing_worker;
-use crate::app::names::fresh_id;
-use crate::app::poll::store_terms;
+use crate::app::planned_later::{is_planned_later, lasting_refusals};
 use crate::app::request::Submission;
-use crate::app::start::submit;
-use crate::app::supersede::{is_planned_later, lasting_refusals};
+use crate::app::submit::{NotSubmitted, submit};
 use crate::app::unfinished::Replacement;
-use crate::app::validation::{KnownCommands, validate};
+use crate::app::validation::KnownCommands;
 use crate::app::waiting_requests::is_initialized;
 use crate::cli::args::duration::duration;
 use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::output::json_help;
 use crate::cli::args::request::{RequestArgs, from_help};
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::follow::response::{Delays, announce_after_response, refusal, report_response};
+use crate::cli::follow::response::{Delays, announce_after_response, not_submitted, report_response};
 use crate::cli::follow::{Follow, follow};
 use crate::cli::named;
 use crate::cli::output::format::Output;
-use crate::cli::output::keyboard::{Consent, Keyboard};
+use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{note, print};
 use crate::cli::output::status::show_status;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::require_consent;
 use crate::cli::queries::heard::reader;
+use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::event::window::{check_new, is_open, next_opening};
-use crate::event::{Reason, UpdateRequested};
+use crate::event::UpdateRequested;
+use crate::event::window::{is_open, next_opening};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::store::tracked::Tracked;
 use crate::views::plain;
 use crate::views::plan::{not_yet, past_start};
-use crate::views::screen::{Screen, ago};
 use crate::worker::{ClusterHandle, frozen};
-
-/// A start time that passed longer ago than this is probably mistyped.
-const MISTYPED_AFTER: SignedDuration = SignedDuration::from_hours(24);
 
 /// Options of `start`.
 #[derive(Args, Debug)]
@@ -63,8 +58,7 @@ A cluster runs one update at a time. To replace the active update, use --superse
 
 With --not-before or --start-within, the request is a booking. It blocks nothing while it waits for its time or for a
 busy cluster. It is rejected if it would overwrite a resize that was requested after it, so book in time order. An equal
-booking is refused. If the time of --not-before passed over a day ago, an interactive shell asks first, and a script is
-refused.
+booking is refused, and so is a --not-before that passed over 15 minutes ago, or longer ago than --start-within.
 
 For a booking, and with --supersede, an unsuitable type, instance or server version is refused at once, if this machine
 can reach the nodes and EC2.
@@ -118,51 +112,27 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     let superseded = named::superseded(&args.request, config, log, clock).await?;
     let submission = args.operation.request(&args.request, superseded, config)?;
     let commands = KnownCommands::of_client(config);
-    refuse_if_invalid(&submission, &commands, log, clock).await?;
-    refuse(check_new(&submission.request).as_slice(), &submission.request)?;
-
-    Box::pin(refuse_if_booked(&submission.request, log, clock)).await?;
-
     let cluster = submission.request.cluster.clone();
-    if is_planned_later(&submission.request, clock) {
-        let risk = risk_if_unchecked(&submission.request);
-        let checked = match connect(cluster.clone()).await {
-            Ok((handle, clock)) => lasting_refusals(&submission, &commands, &handle, log, &clock).await,
-            Err(error) => Err(error),
-        };
-        match checked {
-            Ok(reasons) => refuse(&reasons, &submission.request)?,
-            Err(error) => note(&plain(&format!("the request was not checked against the cluster ({error}); {risk}"))),
-        }
-    }
 
-    if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
-        let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
-        note(&format!(
-            "cluster {cluster} is not in this configuration (configured: {}); the update starts only if a worker has \
-             that cluster in its configuration",
-            known.join(", ")
-        ));
-        if let Some(reason) = missing_worker(log, clock, &cluster, note).await {
-            note(&format!("{}; {}", reason.found, reason.remedy));
+    let mut initialized = true;
+    let prepare = async {
+        check_against_the_cluster(&submission, &commands, connect, log, clock).await?;
+        note_unknown_cluster(&cluster, config, log, clock).await;
+        if let Some(clients) = clients {
+            require_consent(log, config, clients, keyboard).await?;
         }
-    }
 
-    if let Some(clients) = clients {
-        require_consent(log, config, clients, keyboard).await?;
-    }
-    let (initialized, members, terms) =
-        tokio::join!(is_initialized(log, note), polls.members(&cluster), store_terms(config, clients, &cluster));
-    if let Some(check) = past_start(&submission.request, clock.wall()) {
-        note(&format!("warning: {}", check.found));
-    }
-    if let Some(start) = mistyped_start(&submission.request, clock.wall()) {
-        confirm_past_start(start, keyboard, clock.wall()).await?;
-    }
+        let seen;
+        (initialized, seen) = tokio::join!(is_initialized(log, note), polls.see(&cluster));
+        if let Some(check) = past_start(&submission.request, clock.wall()) {
+            note(&format!("warning: {}", check.found));
+        }
+        Ok(seen)
+    };
+    let submitted = Box::pin(submit(None, &submission, &commands, prepare, log, clock)).await;
+    let update = submitted.map_err(|error| not_submitted(error, &submission.request))?.update;
 
     let mut delays = Delays { start: not_yet(&submission.request, clock.wall()), freeze: None };
-    let update = UpdateId(fresh_id());
-    submit(update, &submission, &members, terms, log, clock).await?;
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }
@@ -228,46 +198,49 @@ fn note_window_that_blocks(update: UpdateId, request: &UpdateRequested, now: Tim
     )));
 }
 
-fn risk_if_unchecked(request: &UpdateRequested) -> String {
-    match request.supersedes {
-        Some(old) => format!("update {old} ends even if it is rejected"),
-        None => "it may be rejected at its start time, so run `plan` with the same options".to_owned(),
-    }
-}
-
-/// The request's start time, if it passed so long ago that it is probably mistyped.
-pub(crate) fn mistyped_start(request: &UpdateRequested, now: Timestamp) -> Option<Timestamp> {
-    request.not_before.filter(|start| now.duration_since(*start) > MISTYPED_AFTER)
-}
-
-/// Fails unless the user confirms at the keyboard that an update with a mistyped start time begins at once.
-pub(crate) async fn confirm_past_start(
-    start: Timestamp,
-    keyboard: Option<&Keyboard>,
-    now: Timestamp,
-) -> Result<(), Failure> {
-    let today = now.strftime("%Y-%m-%d");
-    if let Some(keyboard) = keyboard {
-        let context = Screen::of_lines([format!("The start time was {}. Today is {today} (UTC).", ago(start, now))]);
-        if keyboard.confirm(&context, "Start the update anyway?").await == Consent::Given {
-            return Ok(());
-        }
-    }
-
-    Err(Failure::refused(format!("nothing was started: the start time {start} passed over a day ago"))
-        .with_remedy(format!("correct --not-before (today is {today}), or omit it to start now")))
-}
-
-/// Fails if a worker would reject the request. Only the checks that need no observation of the cluster are run.
-pub(crate) async fn refuse_if_invalid(
+/// Refuses a request that a worker would plan too late for its author to correct it, and then reject.
+async fn check_against_the_cluster<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Clock>), String>>>(
     submission: &Submission,
     commands: &KnownCommands,
+    connect: impl FnOnce(ClusterName) -> Access,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<(), Failure> {
-    refuse(&validate(submission, commands, log, clock).await, &submission.request)
+) -> Result<(), NotSubmitted> {
+    let request = &submission.request;
+    if !is_planned_later(request, clock) {
+        return Ok(());
+    }
+
+    let checked = match connect(request.cluster.clone()).await {
+        Ok((handle, clock)) => lasting_refusals(submission, commands, &handle, log, &clock).await,
+        Err(error) => Err(error),
+    };
+    match checked {
+        Ok(reasons) if !reasons.is_empty() => return Err(NotSubmitted::Refused(reasons)),
+        Ok(_) => {}
+        Err(error) => {
+            let risk = match request.supersedes {
+                Some(old) => format!("update {old} may end even if it is rejected"),
+                None => "it may be rejected at its start time, so run `plan` with the same options".to_owned(),
+            };
+            note(&plain(&format!("the request was not checked against the cluster ({error}); {risk}")));
+        }
+    }
+    Ok(())
 }
 
-pub(crate) fn refuse(reasons: &[Reason], request: &UpdateRequested) -> Result<(), Failure> {
-    if reasons.is_empty() { Ok(()) } else { Err(refusal(reasons, Some(request)).during("nothing was started")) }
+async fn note_unknown_cluster(cluster: &ClusterName, config: &Config, log: &dyn EventLog, clock: &dyn Clock) {
+    if config.clusters.is_empty() || config.clusters.contains_key(cluster) {
+        return;
+    }
+
+    let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
+    note(&format!(
+        "cluster {cluster} is not in this configuration (configured: {}); the update starts only if a worker has that \
+         cluster in its configuration",
+        known.join(", ")
+    ));
+    if let Some(reason) = missing_worker(log, clock, cluster, note).await {
+        note(&format!("{}; {}", reason.found, reason.remedy));
+    }
 }

@@ -4,7 +4,8 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use crate::app::failure::Failure;
-use crate::app::start::{await_response, rejection};
+use crate::app::response::{await_response, rejection};
+use crate::app::submit::NotSubmitted;
 use crate::app::unfinished::{Replacement, unfinished_update};
 use crate::app::waiting_requests::update_ahead;
 use crate::cli::output::busy;
@@ -229,6 +230,16 @@ async fn rejected(
         return if std::io::stderr().is_terminal() { busy } else { busy.during(CLUSTER_BUSY).during(context) };
     }
     refusal(reasons, request).during(context)
+}
+
+/// The error for a request that was not stored.
+pub(crate) fn not_submitted(error: NotSubmitted, request: &UpdateRequested) -> Failure {
+    match error {
+        NotSubmitted::Refused(reasons) => refusal(&reasons, Some(request)).during("nothing was started"),
+        NotSubmitted::InUse(update) => Failure::refused(format!("update {update} exists, and has a different request")),
+        NotSubmitted::Unconfirmed(update, error) => Failure::from(error).during(format!("requesting update {update}")),
+        NotSubmitted::Failed(failure) => failure,
+    }
 }
 
 /// One line for each reason.

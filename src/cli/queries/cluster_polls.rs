@@ -5,8 +5,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::app::failure::Failure;
+use crate::app::poll::store_terms;
 use crate::app::poll::{ClusterClients, poller};
-use crate::app::start::gossiped_members;
+use crate::app::submit::{SeenCluster, gossiped_members};
 use crate::cli::output::print::note;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
@@ -32,6 +33,11 @@ impl ClusterPolls<'_> {
         let cluster = self.config.clusters.get(name)?;
         let clients = self.clients?;
         Some(clients.admin(cluster).map(|admin| poller(cluster, admin)))
+    }
+
+    pub(crate) async fn see(&self, name: &ClusterName) -> SeenCluster {
+        let (members, terms) = tokio::join!(self.members(name), store_terms(self.config, self.clients, name));
+        SeenCluster { members, terms }
     }
 
     /// The addresses of a cluster's members. Empty if this machine cannot ask its nodes.

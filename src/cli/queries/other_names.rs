@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::cluster_polls::ClusterPolls;
 use crate::app::failure::Failure;
-use crate::app::start::gossiped_members;
+use crate::app::submit::gossiped_members;
 use crate::cli::named::Selection;
 use crate::cli::output::print::note;
 use crate::cli::wire::handle_without_prompt;

@@ -1,10 +1,10 @@
-//! `start` with a start time that has passed, and beside another update.
+//! `start` beside another update.
 
 use esdb_rollout::ports::{Clock, SystemClock};
 use jiff::SignedDuration;
 use regex_lite::Regex;
 
-use super::{Terminal, assert_shows};
+use super::Terminal;
 use crate::fixture::screen::{masked, of_command};
 use crate::fixture::{exit, wait_until};
 
@@ -28,44 +28,4 @@ fn a_window_is_announced_only_for_a_request_that_is_not_rejected() {
 
     let followed = terminal.runs(&format!("{second} --wait")).exits(exit::REFUSED);
     assert!(!followed.contains("window opens"), "{followed}");
-}
-
-#[test]
-fn only_a_person_can_confirm_a_start_time_that_passed_over_a_day_ago() {
-    let start = |hours_ago| {
-        let at = SystemClock::start().wall() - SignedDuration::from_hours(hours_ago);
-        format!("start --target-type m6i.xlarge --not-before {at:.0} --wait --timeout 1")
-    };
-
-    let question = "Start the update anyway?";
-    let mistyped = start(25);
-    let mut terminal = Terminal::open();
-    terminal.fixture.run_retrying(&["init"]);
-
-    // Only `yes` stores the request. No worker runs it, so the wait for its end then times out.
-    assert_shows(
-        &terminal.runs(&mistyped).asks(question),
-        &["The start time was 25h ago", "Without an answer in 15 minutes"],
-    );
-    assert!(terminal.types("no\n").exits(exit::REFUSED).contains("nothing was started"));
-    assert!(!terminal.fixture.output_of(&["list"]).contains("m6i.xlarge"));
-    terminal.runs(&mistyped).confirms(question).exits(exit::TIMED_OUT);
-    assert!(terminal.fixture.output_of(&["list"]).contains("m6i.xlarge"));
-
-    // There is no question within a day.
-    terminal.runs(&start(23)).exits(exit::TIMED_OUT);
-
-    // A script, a session leader and a pasted block cannot be asked, so they are refused.
-    let mistyped = start(26);
-    let refusal = ["nothing was started", "passed over a day ago", "omit it"];
-    let in_a_script = terminal.types(&format!("bash -c 'esdb-rollout {mistyped}; exit $?'\n")).exits(exit::REFUSED);
-    assert_shows(&in_a_script, &refusal);
-    terminal.types(&format!("script -qec 'exec esdb-rollout {mistyped}' /dev/null\n")).exits(exit::REFUSED);
-    terminal.types(&format!("esdb-rollout {mistyped}\n(exit 42)\n")).exits(exit::REFUSED);
-    terminal.exits(exit::PASTED_LINE);
-
-    // `apply` asks too, and `--yes` is no answer.
-    let apply = "apply --strategy reboot --not-before 2020-01-01T00:00:00Z";
-    assert_shows(&terminal.runs(&format!("{apply} --yes")).exits(exit::REFUSED), &refusal);
-    terminal.runs(apply).confirms(question).asks("Apply this plan?");
 }

@@ -1,6 +1,6 @@
 //! `apply` with a start time.
 
-use esdb_rollout::store::bookings::{Search, waiting};
+use esdb_rollout::store::waiting::{self, Search};
 
 use super::*;
 
@@ -11,7 +11,8 @@ async fn book(fixture: &mut Fixture, options: &str) -> Process {
     let process = fixture.apply(options);
     sleep(Duration::from_secs(60)).await;
     let Rig { log, clock, .. } = &fixture.rig;
-    fixture.rig.update = waiting(&**log, &**clock, &["prod".into()], Search::All).await.unwrap().last().unwrap().update;
+    fixture.rig.update =
+        waiting::bookings(&**log, &**clock, &["prod".into()], Search::All).await.unwrap().last().unwrap().update;
     process
 }
 

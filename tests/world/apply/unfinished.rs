@@ -70,18 +70,18 @@ async fn a_cancellation_gives_a_failed_after_node_one_more_attempt() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_start_time_that_is_a_day_late_refuses_only_a_new_request() {
+async fn a_start_time_that_has_passed_refuses_only_a_new_request() {
     let mut fixture = Fixture::new(vec![]).await;
     let now = fixture.rig.clock.wall();
     let late_by = |minutes| format!("--gates afterFirst --not-before {:.0}", now - Duration::from_mins(minutes));
 
-    let (exit, refusal) = fixture.apply(&format!("{RESIZE} {}", late_by(24 * 60 + 5))).result().await.unwrap_err();
+    let (exit, refusal) = fixture.apply(&format!("{RESIZE} {}", late_by(20))).result().await.unwrap_err();
     assert_eq!(exit, Exit::Refused, "{refusal}");
-    assert!(refusal.contains("passed over a day ago"), "{refusal}");
+    assert!(refusal.contains("startMissed"), "{refusal}");
     assert_eq!(fixture.updates().await, []);
 
     // The same job continues its update, however late it is by then.
-    let request = late_by(24 * 60 - 5);
+    let request = late_by(10);
     fixture.halt(&request).await;
     sleep(Duration::from_mins(10)).await;
     assert_eq!(fixture.apply(&format!("{RESIZE} {request}")).result().await, Ok(Exit::Waiting));

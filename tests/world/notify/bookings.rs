@@ -1,8 +1,11 @@
-//! The alerts about a booking that is late or rejected.
+//! The alerts about a booking that is late, is rejected, or waits for a worker whose clock is right.
 
 use esdb_rollout::domain::ids::UpdateId;
+use esdb_rollout::domain::time::Moment;
 use esdb_rollout::notify::alert_for_bookings;
-use esdb_rollout::store::status::Scope;
+use esdb_rollout::ports::Clock;
+use esdb_rollout::store::status::{Scope, StatusReader};
+use esdb_rollout::store::tracked::Tracked;
 use tokio::time::sleep;
 
 use super::*;
@@ -73,4 +76,46 @@ async fn a_late_booking_alerts_once_with_the_cause_and_again_at_its_limit() {
     let _second = standing_worker(&rig, 1, receiver);
     sleep(Duration::from_mins(25)).await;
     assert_eq!(codes(), ["clusterBusy", "startMissed"], "{}", mailbox.shown());
+}
+
+/// A clock that is two days ahead.
+struct Ahead(Arc<dyn Clock>);
+
+impl Clock for Ahead {
+    fn now(&self) -> Moment {
+        self.0.now()
+    }
+
+    fn wall(&self) -> jiff::Timestamp {
+        self.0.wall() + Duration::from_hours(48)
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_with_a_wrong_clock_alerts_once_and_leaves_the_bookings_to_another() {
+    let rig = Rig::new(quick_world(73));
+    let mailbox = Mailbox::default();
+    let receiver = Arc::new(Accepts::new(&mailbox, &"any".into()));
+    let _wrong =
+        standing_worker(&Rig { clock: Arc::new(Ahead(rig.clock.clone())), ..rig.share() }, 0, receiver.clone());
+    let replica = |request| UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request };
+    let first = submit(&rig, 1, replica(booked("m6i.xlarge"))).await;
+    let second = submit(&rig, 2, replica(booked("m6i.2xlarge"))).await;
+
+    // It runs what has no schedule.
+    let urgent = UpdateRequested { nodes: Some(vec!["esdb-1".into()]), ..request("m6i.xlarge") };
+    submit(&rig, 3, urgent).await.until_end(LIMIT).await.assert_completed();
+    sleep(Duration::from_mins(11)).await;
+    assert_eq!(mailbox.codes(), ["clockDiffers"], "{}", mailbox.shown());
+
+    let tracked = Tracked::read(&*rig.log, &*rig.clock, second.update).await.unwrap();
+    let mut reader = StatusReader::default();
+    reader.read(&tracked, &*rig.log, &*rig.clock).await.unwrap();
+    assert_eq!(reader.heard.held_back.unwrap().code, "clockDiffers");
+
+    let _healthy = standing_worker(&rig, 1, receiver);
+    for booking in [first, second] {
+        let stream = booking.until_end(LIMIT).await.assert_completed();
+        assert_eq!(stream.state().holder.as_ref().unwrap().worker.as_str(), "w1");
+    }
 }

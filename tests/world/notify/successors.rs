@@ -76,7 +76,8 @@ async fn the_incident_of_a_node_is_resolved_only_once_it_serves() {
     // The update is superseded while a node is down, so its end opens an incident.
     rig.world.with(|w| w.shutdown(0));
     sleep(MINUTE).await;
-    let rejected = supersede(&rig, request("m6i.nonesuch")).await;
+    let rejected =
+        supersede(&rig, UpdateRequested { plan_digest: Some("0".repeat(16)), ..request("m6i.xlarge") }).await;
     let incident = mailbox.until("ended").await.opens.unwrap();
 
     // A rejected successor leaves the node down.

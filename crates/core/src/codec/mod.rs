@@ -20,8 +20,8 @@ use crate::domain::origin::Origin;
 use crate::domain::time::Moment;
 use crate::domain::words::truncate;
 use crate::event::fields::intended_command;
-use crate::event::{AdmissionEvent, CancelRequested, Event, Kind};
-use crate::lifecycle::state::{Body, Recorded, RequestExtras, StoredOrder};
+use crate::event::{AdmissionEvent, CancelRequested, Event, Kind, StoredOrder};
+use crate::lifecycle::state::{Body, Recorded, RequestExtras};
 use crate::ports::{NewEvent, Position, StoredEvent};
 
 pub use lenient::read_meant;
@@ -60,6 +60,9 @@ pub struct WorkerHeartbeat {
     /// Updates whose lease this or a previous incarnation has released. Any worker may take them over immediately.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub handed_over: Vec<HandedOver>,
+    /// The clusters for which the worker fails the check `clockDiffers`, so that their scheduled requests wait.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clock_differs_for: Vec<ClusterName>,
 }
 
 /// A lease that a worker has released.
@@ -94,7 +97,7 @@ pub struct SilentFor {
     pub seconds: f64,
 }
 
-/// The discovery checkpoint.
+/// The discovery checkpoint. The mark in the index is a copy of it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct CheckpointMoved {
@@ -117,14 +120,14 @@ impl CheckpointMoved {
         Position { commit: self.commit, prepare: self.prepare }
     }
 
+    /// Whether its position in `$all` is at or after a request.
+    pub fn follows(&self, request: StoredOrder) -> bool {
+        self.position() != Position::START && request.position.is_some_and(|position| position <= self.commit)
+    }
+
     /// Where to continue reading the index.
     pub fn first_unprocessed(&self) -> Revision {
         self.next_entry.unwrap_or(Revision(0))
-    }
-
-    /// The position up to which an earlier release has passed requests. They stay ignored, although the index has them.
-    pub fn ignored_until(&self, has_users: bool) -> Position {
-        if has_users || self.next_entry.is_none() { self.position() } else { Position::START }
     }
 }
 
@@ -269,18 +272,19 @@ pub fn encode_supersession(
 /// cannot be decoded.
 pub fn decode(stored: &StoredEvent, seen: Moment) -> Recorded {
     let mut recorded = Recorded::new(stored.revision, stored.id, written_at(stored), seen, body(stored));
+    recorded.order = stored_order(stored);
     recorded.origin = read_origin(&stored.metadata).map(Box::new);
     if recorded.request().is_some()
         && let Ok(parsed) = ParsedRequest::read(stored.data.clone())
     {
         let members = read_members(&stored.metadata);
-        recorded.request_extras = RequestExtras { unused_fields: parsed.unused, members, order: stored_order(stored) };
+        recorded.request_extras = RequestExtras { unused_fields: parsed.unused, members };
     }
     recorded
 }
 
 pub fn stored_order(stored: &StoredEvent) -> StoredOrder {
-    StoredOrder { commit_position: stored.position.map(|position| position.commit), created: stored.created }
+    StoredOrder { position: stored.position.map(|position| position.commit), created: stored.created }
 }
 
 /// When an event was written, by the writer's clock if the metadata has it, else by the store's.
@@ -429,6 +433,8 @@ pub fn encode_record<T: Serialize>(
 pub const HEARTBEAT: &str = "WorkerHeartbeat";
 /// The event type of [`CheckpointMoved`].
 pub const CHECKPOINT: &str = "CheckpointMoved";
+/// The event type of the mark in the index.
+pub const INDEX_MARKED: &str = "IndexMarked";
 /// The event type of a change freeze.
 pub const CLUSTER_FROZEN: &str = "ClusterFrozen";
 /// The event type of the early end of a change freeze.

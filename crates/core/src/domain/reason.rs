@@ -305,6 +305,7 @@ reasons! {
     WRITE_GAP = "writeGap",
 
     [requests]
+    ALREADY_BOOKED = "alreadyBooked",
     ARCHITECTURE_DIFFERS = "architectureDiffers",
     AUTO_SCALING_GROUP = "autoScalingGroup",
     AUTO_SCALING_HEALTH = "autoScalingHealth",

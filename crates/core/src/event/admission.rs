@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::domain::data_loss::Unreviewed;
-use crate::domain::ids::UpdateId;
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::stored::stored;
 
 /// An event of a cluster's admission stream.
@@ -42,5 +42,37 @@ stored! {
         update: UpdateId,
         /// The findings that bind the next update, including those of earlier ones. Absent if the update had no plan.
         unreviewed?: Unreviewed,
+        /// What the cluster's bookings need to know about the update. Absent if its history was already deleted.
+        summary?: UpdateSummary,
+    }
+
+    /// When an update was requested, and what it did to the instance types.
+    #[derive(Eq)]
+    struct UpdateSummary {
+        /// The place of its request.
+        requested: StoredOrder,
+        /// The nodes that it resized, or found with the type that it requested.
+        resized: Vec<ResizedNode>,
+    }
+
+    /// A node's instance type before and after a resize.
+    #[derive(Eq)]
+    struct ResizedNode {
+        /// The node's name.
+        node: NodeName,
+        /// The type that the plan found.
+        from: InstanceType,
+        /// The last recorded type.
+        to: InstanceType,
+    }
+
+    /// Orders the events of different streams as the event store does, whatever the clocks of their writers showed.
+    #[derive(Copy, Default, Eq, PartialOrd, Ord)]
+    struct StoredOrder {
+        /// The commit position in `$all`. Servers before 22.10 report none.
+        position?: u64,
+        /// When the event store stored the event, by its own clock.
+        #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
+        created: jiff::Timestamp,
     }
 }

@@ -42,8 +42,7 @@ pub fn check(window: &Window) -> Vec<Reason> {
 }
 
 /// Refuses a new request whose window restricts both day fields, because cron opens it on a day that matches either.
-/// A stored window must run as before, so workers, retries and rollbacks do not apply this rule.
-pub fn check_new(request: &UpdateRequested) -> Option<Reason> {
+pub(crate) fn check_new(request: &UpdateRequested) -> Option<Reason> {
     let window = request.window.as_ref()?;
     // `check` reports a pattern that is invalid.
     let openings = openings(window).ok()?;

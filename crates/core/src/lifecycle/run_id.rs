@@ -34,17 +34,8 @@ mod tests {
         });
         let member = serde_json::from_value(member).unwrap();
         let run = |at: &str| {
-            let (revision, id, seen) = (Revision(4), Uuid::nil(), Moment::default());
             let body = Body::Newer { type_name: String::new() };
-            let recorded = Recorded {
-                revision,
-                id,
-                at: at.parse().unwrap(),
-                seen,
-                body,
-                origin: None,
-                request_extras: Default::default(),
-            };
+            let recorded = Recorded::new(Revision(4), Uuid::nil(), at.parse().unwrap(), Moment::default(), body);
             run_id(UpdateId(Uuid::nil()), &NodeUpdate::new(&member, "t".into(), false, Role::Follower, &recorded))
         };
         assert_eq!(run("2026-01-10T22:00:00.123456789Z"), run("2026-01-10T22:00:00.123Z"));

@@ -614,6 +614,11 @@ pub fn find(code: &str) -> Option<&'static Check> {
     CATALOGUE.iter().find(|c| c.code == code)
 }
 
+/// Whether a worker that plans the request later would refuse it for the same reason.
+pub fn is_lasting(reason: &Reason) -> bool {
+    find(&reason.code).is_some_and(|check| check.lasting)
+}
+
 /// Builds the refusal for a check that runs outside this module, with the catalogue's requirement and remedy.
 pub fn failed_check(code: Code, found: String) -> Reason {
     let [wanted, remedy] = find(code.as_str()).map(|check| [check.wanted, check.remedy]).unwrap_or_default();

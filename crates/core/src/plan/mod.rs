@@ -41,7 +41,7 @@ pub use assess::{Assessment, ForetoldStep, Planning};
 pub(crate) use auto_scaling::LEAVING_REMEDY;
 pub(crate) use automation::managed_nodes;
 pub use automation::refusing_tool;
-pub use catalogue::{CATALOGUE, failed_check, find};
+pub use catalogue::{CATALOGUE, failed_check, find, is_lasting};
 pub use check::{Check, Theme};
 pub(crate) use environment::is_scheduled;
 pub use estimate::{NO_HISTORY, expected_node_seconds};

@@ -122,8 +122,7 @@ impl ResolvedSpec {
         }
     }
 
-    /// Validates the request independently of the cluster's state. `plan`, `start`, the API and the worker all call
-    /// this.
+    /// Validates the request independently of the cluster's state.
     pub fn validate(&self, request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
         let mut reasons = check_request(self.operation(), request, allowed_types);
         if let Some(Err(refusal)) = &self.command {

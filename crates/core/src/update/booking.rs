@@ -5,15 +5,18 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::Update;
-use super::follow_up::{Recent, RecentUpdate, overwritten_by_booking, targets_differ};
+use super::admission::Cause;
+use super::follow_up::{Recent, RecentUpdate, Summarised, overwritten_by_booking, targets_differ};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
-use crate::event::{Reason, UpdateRequested};
+use crate::event::{Reason, StoredOrder, UpdateRequested};
 use crate::lifecycle::state::State;
 
 /// The limit of a booking without `startWithinSeconds`.
 const DEFAULT_LIMIT: SignedDuration = SignedDuration::from_hours(24);
+
+/// How long after its start time such a booking may be requested. An earlier time is probably mistyped.
+const LATEST_REQUEST: SignedDuration = SignedDuration::from_mins(15);
 
 /// How long a booking may be due before an operator is alerted.
 const LATE_AFTER: SignedDuration = SignedDuration::from_hours(1);
@@ -22,7 +25,8 @@ const LATE_AFTER: SignedDuration = SignedDuration::from_hours(1);
 #[derive(Clone, Copy, Debug)]
 pub struct Booking<'a> {
     pub request: &'a UpdateRequested,
-    /// Its start time or the time of its request, whichever is later.
+    order: StoredOrder,
+    /// Its start time or the time at which it was stored, whichever is later.
     pub due_at: Timestamp,
     /// The last time at which a worker may be assigned.
     pub deadline: Timestamp,
@@ -37,20 +41,17 @@ pub enum Outlook {
     Overwrites(String),
     /// A resize that is requested after it runs before it, and has another target.
     Overtaken,
-    /// A freeze outlasts its limit.
-    FrozenPastLimit,
-    FrozenUntil(Timestamp),
-    /// It is due, and waits for this update.
-    Behind(UpdateId),
+    Waits(Cause),
     Due,
-    OnTime,
 }
 
 /// What a booking's [`Outlook`] depends on.
 #[derive(Clone, Copy)]
 pub struct Surroundings<'a> {
-    /// The updates that the cluster has admitted since the booking was requested, and then its waiting requests.
-    pub recent: Recent<'a>,
+    /// The updates that the cluster has admitted since the booking was requested.
+    pub admitted: &'a [Summarised],
+    /// Its active update, and its bookings.
+    pub unfinished: Recent<'a>,
     pub active: Option<UpdateId>,
     pub frozen_until: Option<Timestamp>,
     /// A request that is not stored yet.
@@ -61,17 +62,20 @@ pub struct Surroundings<'a> {
 impl<'a> Booking<'a> {
     pub fn of(state: &'a State) -> Option<Self> {
         let request = state.request.as_ref()?;
-        if !request.is_booking() || state.holder.is_some() || state.end.is_some() || state.cancelled.is_some() {
+        if !request.is_booking() || !state.awaits_worker() || state.cancelled.is_some() {
             return None;
         }
-        Some(Self::requested_at(request, state.requested_at?))
+        Some(Self::new(request, state.request_order))
     }
 
-    pub fn requested_at(request: &'a UpdateRequested, at: Timestamp) -> Self {
-        let due_at = request.not_before.map_or(at, |start| start.max(at));
+    pub(super) fn new(request: &'a UpdateRequested, order: StoredOrder) -> Self {
+        let start = request.not_before.unwrap_or(order.created);
         let limit = request.spec.start_within_seconds.and_then(|limit| SignedDuration::try_from_secs_f64(limit).ok());
-        let deadline = due_at.checked_add(limit.unwrap_or(DEFAULT_LIMIT)).unwrap_or(Timestamp::MAX);
-        Self { request, due_at, deadline }
+        let is_mistyped = order.created.duration_since(start) > LATEST_REQUEST;
+        let limit = limit.unwrap_or(if is_mistyped { LATEST_REQUEST } else { DEFAULT_LIMIT });
+
+        let deadline = start.checked_add(limit).unwrap_or(Timestamp::MAX);
+        Self { request, order, due_at: start.max(order.created), deadline }
     }
 
     pub fn is_missed(&self, now: Timestamp) -> bool {
@@ -84,10 +88,19 @@ impl<'a> Booking<'a> {
     }
 
     /// The reason to reject it, if its limit has passed.
-    pub fn missed_start(&self, now: Timestamp) -> Option<Reason> {
+    pub(super) fn missed_start(&self, now: Timestamp) -> Option<Reason> {
+        if let Some(start) = self.request.not_before
+            && self.is_missed(self.order.created)
+        {
+            let found = format!("the start time {start:.0} had passed when the request was made");
+            let today = self.order.created.strftime("%Y-%m-%d");
+            let remedy = format!("correct --not-before (`notBefore`), or omit it to start now; today is {today} (UTC)");
+            return Some(Reason::of(Code::START_MISSED, found, "", remedy));
+        }
         if !self.is_missed(now) {
             return None;
         }
+
         Some(Reason::of(
             Code::START_MISSED,
             format!("the booking was due at {:.0}, and no worker could start it in time", self.due_at),
@@ -97,43 +110,61 @@ impl<'a> Booking<'a> {
     }
 
     /// The order in which standing workers admit the due bookings of a cluster.
-    pub fn turn(&self, update: &Update) -> impl Ord + use<> {
-        (self.due_at, update.request_order())
+    pub fn turn(&self) -> impl Ord + use<> {
+        (self.due_at, self.order)
+    }
+
+    /// What keeps it from starting, other than an earlier booking. A freeze never delays a rollback.
+    pub(super) fn obstacle(
+        &self,
+        busy_with: Option<UpdateId>,
+        frozen_until: Option<Timestamp>,
+        now: Timestamp,
+    ) -> Option<Cause> {
+        if let Some(until) = frozen_until
+            && until > self.due_at
+            && self.request.spec.rollback_of.is_none()
+        {
+            return Some(Cause::Freeze(until));
+        }
+        if self.request.starts_after(now) {
+            return Some(Cause::StartTime(self.due_at));
+        }
+        busy_with.map(Cause::Busy)
     }
 
     /// `booked` is this booking's update.
     pub fn outlook(&self, booked: RecentUpdate<'_>, surroundings: Surroundings<'_>) -> Outlook {
-        let Surroundings { recent, active, frozen_until, now, .. } = surroundings;
+        let Surroundings { admitted, active, frozen_until, now, .. } = surroundings;
         if self.is_missed(now) {
             return Outlook::Missed;
         }
-        if self.is_overtaken(booked, surroundings) {
+
+        // A rollback of a later resize returns the nodes to the types that the booking expects.
+        let (undos, others): (Vec<_>, Vec<_>) = unfinished_later_requests(booked, surroundings)
+            .partition(|request| self.undoes_a_later_resize(request, admitted));
+        if others.iter().any(|other| self.is_overtaken_by(other, now)) {
             return Outlook::Overtaken;
         }
-        if let Some(changes) = overwritten_by_booking(booked, self.request, recent)
-            && !is_being_restored(booked, surroundings)
+        if undos.is_empty()
+            && let Some(changes) = overwritten_by_booking(booked.state(), self.request, admitted)
         {
             return Outlook::Overwrites(changes);
         }
 
-        match (frozen_until, active) {
-            (Some(until), _) if until > self.deadline => Outlook::FrozenPastLimit,
-            (Some(until), _) if until > self.due_at => Outlook::FrozenUntil(until),
-            _ if self.request.starts_after(now) => Outlook::OnTime,
-            (_, Some(active)) if active != booked.id => Outlook::Behind(active),
-            _ => Outlook::Due,
-        }
+        let busy_with = active.filter(|active| *active != booked.id);
+        self.obstacle(busy_with, frozen_until, now).map_or(Outlook::Due, Outlook::Waits)
     }
 
-    fn is_overtaken(&self, booked: RecentUpdate<'_>, surroundings: Surroundings<'_>) -> bool {
-        let Surroundings { now, .. } = surroundings;
-        unfinished_later_requests(booked, surroundings).any(|other| {
-            // Of two bookings that are due, the one with the earlier start time goes first.
-            let runs_first = !other.is_booking() || other.not_before.unwrap_or(now) < self.due_at;
-            runs_first
-                && !undoes_a_later_resize(other, booked, surroundings.recent)
-                && targets_differ(self.request, other)
-        })
+    fn is_overtaken_by(&self, other: &UpdateRequested, now: Timestamp) -> bool {
+        // Of two bookings that are due, the one with the earlier start time goes first.
+        let runs_first = !other.is_booking() || other.not_before.unwrap_or(now) < self.due_at;
+        runs_first && targets_differ(self.request, other)
+    }
+
+    fn undoes_a_later_resize(&self, request: &UpdateRequested, admitted: &[Summarised]) -> bool {
+        let Some(undone) = request.spec.rollback_of else { return false };
+        admitted.iter().any(|update| update.id == undone && update.is_requested_after(self.order))
     }
 }
 
@@ -141,17 +172,7 @@ fn unfinished_later_requests<'a>(
     booked: RecentUpdate<'a>,
     surroundings: Surroundings<'a>,
 ) -> impl Iterator<Item = &'a UpdateRequested> {
-    let later = surroundings.recent.requested_after(booked).map(|other| other.update.state());
+    let later = surroundings.unfinished.requested_after(booked).map(RecentUpdate::state);
     let unfinished = later.filter(|state| state.end.is_none() && state.cancelled.is_none() && !state.rolls_back());
     unfinished.filter_map(|state| state.request.as_ref()).chain(surroundings.planned)
-}
-
-fn undoes_a_later_resize(request: &UpdateRequested, booked: RecentUpdate<'_>, recent: Recent<'_>) -> bool {
-    recent.requested_after(booked).any(|later| request.spec.rollback_of == Some(later.id))
-}
-
-/// Whether a rollback is about to return the nodes to the types that the booking expects.
-fn is_being_restored(booked: RecentUpdate<'_>, surroundings: Surroundings<'_>) -> bool {
-    let mut requests = unfinished_later_requests(booked, surroundings);
-    requests.any(|request| undoes_a_later_resize(request, booked, surroundings.recent))
 }

@@ -6,6 +6,7 @@
 //!
 //! The module is pure: no I/O, clock or randomness.
 
+pub mod admission;
 pub mod booking;
 mod cluster_sizes;
 mod current_node;
@@ -44,8 +45,8 @@ pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, S
 
 use crate::domain::ids::{Address, UpdateId};
 use crate::event::fields::UnusedField;
-use crate::event::{Event, ManagedNode, NodeEstimate, Spec, UpdatePlanned};
-use crate::lifecycle::state::{Recorded, State, StoredOrder};
+use crate::event::{Event, ManagedNode, NodeEstimate, Spec, UpdatePlanned, UpdateRequested};
+use crate::lifecycle::state::{Recorded, State};
 
 /// The state of one update: the fold of its stream.
 #[derive(Clone, Debug, Default)]
@@ -54,7 +55,6 @@ pub struct Update {
     unused_fields: Vec<UnusedField>,
     /// The members that the requester saw. Empty if it recorded none.
     requested_members: Vec<Address>,
-    request_order: StoredOrder,
     state: State,
     current: fold::CurrentNodeFacts,
     task: fold::TaskState,
@@ -96,9 +96,6 @@ impl Update {
             self.spec = request.spec.clone();
             self.unused_fields.clone_from(&recorded.request_extras.unused_fields);
             self.requested_members.clone_from(&recorded.request_extras.members);
-        }
-        if self.state.last.is_none() {
-            self.request_order = recorded.request_extras.order;
         }
 
         let folded = fold::Folded { recorded, event };
@@ -156,9 +153,10 @@ impl Update {
         &self.spec
     }
 
-    /// Where the request is among the events of other streams.
-    pub fn request_order(&self) -> StoredOrder {
-        self.request_order
+    /// Whether it does what `request` asks for, or retries that.
+    pub fn is_requested_as(&self, request: &UpdateRequested) -> bool {
+        self.request_mistakes().is_empty()
+            && self.state.request.as_ref().is_some_and(|stored| stored.comparable() == request.comparable())
     }
 
     /// The node lifecycle.

@@ -173,6 +173,7 @@ fn id(n: usize) -> InstanceId {
 
 fn recorded(revision: u64, seen: Moment, event: Event) -> Recorded {
     Recorded {
+        order: Default::default(),
         revision: Revision(revision),
         id: Uuid::from_u128(revision.into()),
         at: jiff::Timestamp::UNIX_EPOCH,

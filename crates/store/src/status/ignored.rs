@@ -2,21 +2,18 @@
 
 use crate::checkpoint::Checkpoint;
 use crate::codec::access::not_listed;
-use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::Code;
-use crate::lifecycle::state::State;
 use crate::ports::{EventLog, ReadError};
 use crate::reads::recent_admissions;
 use crate::requests::is_trusted;
+use crate::tracked::Tracked;
 use crate::views::why::Why;
 use crate::waiting::is_found;
 
 /// Returns the reason why no worker will ever process a request, or `None` if one still can.
-pub(super) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &State) -> Result<Option<Why>, ReadError> {
+pub(super) async fn why_ignored(log: &dyn EventLog, tracked: &Tracked) -> Result<Option<Why>, ReadError> {
+    let state = tracked.state();
     let Some(request) = state.request.as_ref() else { return Ok(None) };
-    if state.holder.is_some() || state.end.is_some() {
-        return Ok(None);
-    }
     if state.cancelled.is_some() {
         return Ok(Some(Why::of(
             Code::CANCELLING,
@@ -30,7 +27,7 @@ pub(super) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     }
 
     let cluster = &request.cluster;
-    let why = match why_not_found(log, update, cluster).await {
+    let why = match why_not_found(log, tracked).await {
         Ok(Some(why)) => why,
         Ok(None) => return Ok(None),
         Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
@@ -41,20 +38,20 @@ pub(super) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     };
 
     // This comes last, because a worker may admit the request meanwhile.
-    let is_admitted = recent_admissions(log, cluster).await?.active == Some(update);
+    let is_admitted = recent_admissions(log, cluster).await?.active == Some(tracked.update);
     Ok(if is_admitted { None } else { Some(why) })
 }
 
 /// Why discovery does not find a request.
-async fn why_not_found(log: &dyn EventLog, update: UpdateId, cluster: &ClusterName) -> Result<Option<Why>, ReadError> {
+async fn why_not_found(log: &dyn EventLog, tracked: &Tracked) -> Result<Option<Why>, ReadError> {
     let checkpoint = Checkpoint::read(log).await?.record;
     if let Some(checkpoint) = &checkpoint
-        && is_found(log, checkpoint, update).await?
+        && is_found(log, checkpoint, tracked).await?
     {
         return Ok(None);
     }
 
-    if !is_trusted(log, update).await? {
+    if !is_trusted(log, tracked.update).await? {
         let reason = not_listed();
         return Ok(Some(Why::of(Code::NOT_RESERVED, reason.found).remedy(reason.remedy)));
     }
@@ -64,8 +61,7 @@ async fn why_not_found(log: &dyn EventLog, update: UpdateId, cluster: &ClusterNa
         return Ok(Some(Why::of(Code::STORE_NOT_INITIALISED, detail).remedy(remedy)));
     }
 
-    let detail = "no worker will process this request, because it was submitted before `esdb-rollout init`, or workers \
-                  have passed it";
-    let remedy = format!("start a worker that has cluster {cluster}, and submit the request again");
-    Ok(Some(Why::of(Code::ASKED_TOO_EARLY, detail).remedy(remedy)))
+    let detail = "no worker will process this request, because it was submitted before `esdb-rollout init`, or an \
+                  earlier version has ignored it";
+    Ok(Some(Why::of(Code::ASKED_TOO_EARLY, detail).remedy("submit the request again")))
 }

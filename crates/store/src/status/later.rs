@@ -1,12 +1,10 @@
 //! Reads the other updates of a cluster on which the status of an ended or unplanned one depends.
 
-use futures::{StreamExt, TryStreamExt};
-
 use crate::codec::Admissions;
-use crate::domain::ids::{Revision, UpdateId};
+use crate::domain::ids::Revision;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::reads::{RECENT_UPDATES, read_all, recent_admissions};
-use crate::tracked::{Tracked, read_many};
+use crate::tracked::{Tracked, concurrently};
 use crate::views::trouble::LaterUpdates;
 
 /// How many of the following updates are searched for one that has done the work that an update left.
@@ -52,23 +50,11 @@ pub(super) async fn read(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Cloc
 
     let is_wanted = |index: usize| index < following || index + SEARCHED_FOR_A_PLAN >= others.len();
     let wanted = others.iter().enumerate().filter(|(index, other)| is_wanted(*index) && **other != update.id);
-    let read = read_existing(wanted.map(|(_, other)| *other).collect(), log, clock).await?;
+    let reads = wanted.map(|(_, other)| Tracked::read_unless_refused(log, clock, *other));
+    let read = concurrently(reads.collect()).await.into_iter().collect::<Result<Vec<_>, _>>()?;
 
     let recent = Vec::from_iter(read.iter().map(Tracked::as_recent));
     let later = if has_plan { LaterUpdates::of(update, &recent) } else { LaterUpdates::default() };
     let latest_planned = read.into_iter().rfind(|other| other.state().plan.is_some());
     Ok(OtherUpdates { later, latest_planned })
-}
-
-/// An update whose stream refuses reads counts as deleted.
-async fn read_existing(
-    updates: Vec<UpdateId>,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Vec<Tracked>, ReadError> {
-    let reads = read_many(log, clock, updates).map(|(update, read)| match read {
-        Err(ReadError::Refused { .. }) => Ok(Tracked::empty(update)),
-        read => read,
-    });
-    reads.try_collect().await
 }

@@ -4,40 +4,41 @@
 //!
 //! | the update | also read |
 //! | --- | --- |
-//! | has no worker yet | the queue, the index, the update that it supersedes, and a booking's freeze |
+//! | has no worker yet | the queue, the index, and what its admission depends on |
 //! | has a lease holder | that holder's heartbeats |
 //! | may need a process | the standing workers |
 //! | has ended | the cluster's later updates |
 //!
 //! Its caller supplies the history and any poll of the nodes, and decides how often to read.
 
-mod booking_wait;
+mod admission_wait;
 mod hearing;
 mod holder;
 mod ignored;
 mod later;
 mod liveness;
-mod predecessor;
 mod queue_wait;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::admission_wait::{Predecessor, wrong_clock};
 use self::holder::HolderMonitor;
 pub use self::later::SEARCHED_FOR_A_RETRY;
 pub use self::liveness::{has_only_apply, read_without_leader};
-pub use self::predecessor::Predecessor;
 use self::queue_wait::SharedQueue;
+use crate::admission::{Purpose, Streams};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::ClusterName;
-use crate::domain::reason::NO_WORKER;
 use crate::domain::time::Moment;
 use crate::event::PlannedMember;
 use crate::heartbeats::{StandingWorker, running_worker};
 use crate::locks::test_append;
+use crate::plan::ResolvedSpec;
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::queue::Queue;
 use crate::tracked::Tracked;
+use crate::update::admission::{Candidate, Cause, Snapshot, Time, Verdict};
 use crate::views::trouble::{LaterUpdates, LiveObservations, Standing, UpdateStatus};
 use crate::views::why::Why;
 
@@ -349,30 +350,33 @@ impl StatusReader {
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<Option<Why>, ReadError> {
+        let state = tracked.state();
+        let is_disputed = running.zip(tracked.cluster()).is_some_and(|(worker, c)| worker.has_wrong_clock(c));
+        let candidate = Candidate::stored(tracked.update, state, Time { now: clock.wall(), is_disputed });
+        if let Some(worker) = running
+            && let Some(candidate) = &candidate
+            && candidate.verdict_of_the_time() == Some(Verdict::Wait(Cause::Clock))
+        {
+            return Ok(Some(wrong_clock(tracked.update, &worker.heartbeat.worker)));
+        }
+
         if let Some(why) = queue_wait::queue_wait(tracked, queue, running, &self.scope, log, clock).await? {
             return Ok(Some(why));
         }
-        if let Some(why) = ignored::why_ignored(log, tracked.update, tracked.state()).await? {
+        if let Some(why) = ignored::why_ignored(log, tracked).await? {
             return Ok(Some(why));
         }
+        let Some(candidate) = candidate else { return Ok(None) };
 
-        let superseding = predecessor::supersede_wait(tracked, queue, log, clock).await?;
-        self.predecessor = superseding.as_ref().and_then(|wait| wait.predecessor.clone());
-        let why = superseding.map(|wait| wait.why);
-        if let Some(booking) = tracked.booking()
-            && why.as_ref().is_none_or(|why| why.code == NO_WORKER)
-        {
-            let wait = booking_wait::booking_wait(tracked, booking, queue, running.is_some(), log, clock).await?;
-            if wait.is_some() || booking.request.starts_after(clock.wall()) || booking.is_missed(clock.wall()) {
-                return Ok(wait);
-            }
+        let candidate = candidate.validated(&ResolvedSpec::from(tracked.history.update().spec().clone()), &[]);
+        let streams = Streams::read(&candidate, Purpose::Repeated, log, clock).await?;
+        let snapshot = Snapshot { takes_turns: running.is_some(), ..streams.snapshot() };
+        let verdict = candidate.decide(&snapshot);
+        if let Some((why, predecessor)) = admission_wait::predecessor(&candidate, &verdict, &streams) {
+            self.predecessor = Some(predecessor);
+            return Ok(Some(why));
         }
-        Ok(match running {
-            Some(worker) if why.as_ref().is_none_or(|why| why.code == NO_WORKER) => {
-                Some(queue_wait::not_begun(&worker.heartbeat.worker))
-            }
-            Some(_) | None => why,
-        })
+        Ok(admission_wait::admission_wait(tracked, &candidate, &verdict, &streams, &self.heard.standing))
     }
 }
 

@@ -12,6 +12,7 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::{AdmissionEvent, Release};
 use crate::ports::{Expected, ReadError};
 use crate::store::reads::{fold_aggregate, recent_admissions};
+use crate::update::follow_up::RecentUpdate;
 use crate::{Shared, WakeUp, Worker, WorkerError};
 
 /// The time that each configured cluster adds to the minimum pause between polls of the admission streams.
@@ -49,7 +50,7 @@ pub(crate) async fn poll_admissions(
         for (ahead, (update, cluster)) in queued.into_iter().enumerate() {
             let has_room = ahead < worker.limits.fleet;
             let is_due = has_room || check_queued_once(&worker, update, &mut checked).await;
-            if is_due && shared.scope.includes(&worker, update, &cluster).await {
+            if is_due && shared.scope.includes(&worker, update).await {
                 let _ = wake.send(WakeUp { update, cluster: Some(cluster) }).await;
             }
         }
@@ -103,14 +104,18 @@ pub(crate) async fn release(worker: &Worker, update: UpdateId, cluster: &Cluster
         return Ok(false);
     }
 
-    // Only a plan lists the findings of earlier updates.
-    let unreviewed = match fold_aggregate(&*worker.log, update, worker.clock.now()).await {
-        Ok(ended) if ended.state().plan.is_some() => Some(ended.unreviewed_data_losses(update)),
-        Ok(_) | Err(ReadError::Refused { .. }) => None,
+    let mut release = Release { update, unreviewed: None, summary: None };
+    match fold_aggregate(&*worker.log, update, worker.clock.now()).await {
+        Ok(ended) => {
+            // Only a plan lists the findings of earlier updates.
+            release.unreviewed = ended.state().plan.is_some().then(|| ended.unreviewed_data_losses(update));
+            release.summary = RecentUpdate { id: update, update: &ended }.summarised().summary;
+        }
+        Err(ReadError::Refused { .. }) => {}
         Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => return Err(error.into()),
-    };
+    }
 
-    let event = AdmissionEvent::UpdateReleased(Release { update, unreviewed });
+    let event = AdmissionEvent::UpdateReleased(release);
     let event = encode_admission(cluster, &event, admissions.last, &worker.writer, worker.clock.wall())?;
     worker.log.append(&stream, Expected::after(admissions.last), vec![event]).await?;
     Ok(true)

@@ -8,36 +8,35 @@
 //! While users are only assumed, each round asks again, and that assumption rejects and passes no request.
 
 mod admissions;
-mod bookings;
 mod checkpoint;
 mod commands;
 mod offer;
 mod processor;
+mod requests;
 mod single_update;
 mod start;
 mod store_failure;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::checkpoint::CheckpointWriter;
 use self::commands::Origin;
 use self::processor::CommandProcessor;
-use super::{Commands, HeartbeatStatus, WakeUp, Worker, WorkerError};
+use super::{Shared, WakeUp, Worker, WorkerError};
 use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::CheckpointMoved;
 use crate::domain::ids::{ADMISSION_PREFIX, Revision, UPDATE_PREFIX, UpdateId};
 use crate::event::{Event, Kind};
 use crate::ports::{AppendError, Feed, Position, ReadError, StartFrom, StoredEvent};
 use crate::store::checkpoint::Checkpoint;
-use crate::store::index;
 use crate::store::last_error::LastError;
 use crate::store::requests::cluster_of;
+use crate::store::{index, mark};
 
 pub(super) use self::admissions::{admission_poll_interval, poll_admissions, release};
 pub(super) use self::single_update::poll_commands;
@@ -60,11 +59,8 @@ const MAX_REMEMBERED: usize = 10_000;
 /// What only a standing worker has. Without it, discovery admits nothing, and only ends withdrawn requests.
 #[derive(Clone)]
 pub(super) struct Standing {
-    pub commands: Arc<dyn Commands>,
-    /// Triggers a poll of the admission streams.
-    pub admission_signal: Arc<Notify>,
+    pub shared: Shared,
     pub wake: mpsc::Sender<WakeUp>,
-    pub beats: watch::Receiver<HeartbeatStatus>,
 }
 
 /// Processes the requests after the checkpoint `from`. Returns only with an error.
@@ -97,15 +93,19 @@ struct Discovery {
     handled: Option<Position>,
     /// The end of the index according to the subscription. A former leader's may be earlier.
     announced_end: Revision,
+    /// The first checkpoint that was read, until the index is known to have its mark.
+    unmarked: Option<CheckpointMoved>,
     next_round: Instant,
     last_error: LastError,
 }
 
 impl Discovery {
     fn new(worker: Worker, standing: Option<Standing>) -> Self {
+        let shared = standing.as_ref().map(|standing| &standing.shared);
         Self {
-            processor: CommandProcessor::new(worker.clone(), standing.clone()),
-            writer: CheckpointWriter::new(worker.clone(), standing.as_ref().map(|standing| standing.beats.clone())),
+            processor: CommandProcessor::new(worker.clone(), shared.cloned()),
+            writer: CheckpointWriter::new(worker.clone(), shared.map(|shared| shared.beats.clone())),
+            unmarked: None,
             worker,
             standing,
             processed: BTreeMap::new(),
@@ -119,6 +119,7 @@ impl Discovery {
     /// Returns if the subscription ends. Without heartbeats, which reveal that the event store was replaced, it also
     /// returns when the subscription to `$all` reconnects.
     async fn follow(mut self, from: CheckpointMoved) {
+        self.unmarked = Some(from.clone());
         let worker = self.worker.clone();
         let following = async {
             if worker.log.has_users().await {
@@ -197,8 +198,10 @@ impl Discovery {
                     if self.worker.log.assumes_users() { ADMISSION_POLL_INTERVAL } else { IDLE_ROUND_INTERVAL };
                 repeat_at.unwrap_or(now + interval)
             }
-            Err(ReadError::Unavailable { .. }) => now + STORE_RETRY_DELAY,
-            Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
+            Err(AppendError::Unavailable { .. } | AppendError::Unknown { .. } | AppendError::Conflict { .. }) => {
+                now + STORE_RETRY_DELAY
+            }
+            Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
                 // A starting node denies users for a few seconds.
                 if self.last_error.is_new(&error) {
                     tracing::warn!(%error, "cannot look for new requests; run `esdb-rollout doctor`");
@@ -211,10 +214,14 @@ impl Discovery {
     }
 
     /// Processes the new entries, and advances the checkpoint. Returns when to repeat that, if something is left.
-    async fn process_index(&mut self) -> Result<Option<Instant>, ReadError> {
+    async fn process_index(&mut self) -> Result<Option<Instant>, AppendError> {
         let log = self.worker.log.clone();
         let stored = Checkpoint::read(&*log).await?;
-        let mut record = stored.record.clone().unwrap_or_default();
+        let mut record = stored.record.clone().or(self.unmarked.clone()).unwrap_or_default();
+        if self.unmarked.is_some() {
+            mark::write(&*log, &record).await?;
+            self.unmarked = None;
+        }
         let listed = index::read_from(&*log, record.first_unprocessed()).await?;
 
         let mut requests = Vec::from_iter(record.waiting.iter().map(|update| (*update, None)));
@@ -222,13 +229,12 @@ impl Discovery {
         if self.processed.len() > MAX_REMEMBERED + requests.len() {
             self.processed.clear();
         }
-        let ignored_until = record.ignored_until(!log.assumes_users() && log.has_users().await);
         for (update, entry) in &requests {
             // An entry that arrives for a pending request is processed afterwards.
             let is_new = self.processed.get(update).is_none_or(|processed| processed < entry);
             if is_new && !self.processor.is_pending(*update) {
                 self.processed.insert(*update, *entry);
-                self.processor.process(*update, Revision(0), Origin::Index { ignored_until }).await;
+                self.processor.process(*update, Revision(0), Origin::Index).await;
             }
         }
 
@@ -270,7 +276,7 @@ impl Discovery {
             (Some(update), None) => self.processor.wake(update, event.revision),
             (None, Some(standing)) if event.stream.0.starts_with(ADMISSION_PREFIX) => {
                 // An admission or a release may allow an update to start.
-                standing.admission_signal.notify_one();
+                standing.shared.admission_signal.notify_one();
             }
             (None, Some(_)) if kind == Some(Kind::Command) => tracing::error!(
                 stream = ?event.stream.0,

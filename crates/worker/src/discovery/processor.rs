@@ -5,25 +5,22 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::Standing;
-use super::commands::{Origin, PendingCommand};
-use crate::Worker;
+use super::commands::{MAX_WAITING, Origin, PendingCommand};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::ports::Position;
+use crate::{Shared, Worker};
 
 /// The maximum number of streams whose last processed revision is cached (under 1 MB). A miss costs one extra read.
 const MAX_CACHED_STREAMS: usize = 10_000;
 
 /// The maximum number of updates with a pending command. At this limit discovery pauses, so that a flood of commands
 /// cannot exhaust memory, or exceed the size of a checkpoint.
-const MAX_PENDING_UPDATES: usize = 2_000;
-
-/// The number of pending updates from which a request no longer waits for another cluster's worker indefinitely.
-const MAX_KEPT_WAITING: usize = MAX_PENDING_UPDATES / 2;
+const MAX_PENDING_UPDATES: usize = MAX_WAITING + 1_000;
 
 pub(super) struct CommandProcessor {
     worker: Worker,
-    standing: Option<Standing>,
+    /// `None` unless the worker admits requests.
+    shared: Option<Shared>,
     /// The last processed revision of each stream. One pass handles all the commands that a stream contains.
     processed: BTreeMap<UpdateId, Revision>,
     /// The streams that lack revision 0, and have been logged.
@@ -43,10 +40,10 @@ struct PendingUpdate {
 }
 
 impl CommandProcessor {
-    pub fn new(worker: Worker, standing: Option<Standing>) -> Self {
+    pub fn new(worker: Worker, shared: Option<Shared>) -> Self {
         Self {
             worker,
-            standing,
+            shared,
             processed: BTreeMap::new(),
             truncated: BTreeSet::new(),
             pending: BTreeMap::new(),
@@ -102,18 +99,16 @@ impl CommandProcessor {
     pub fn settled_before(&self, handled: Position) -> Position {
         let positions = self.pending.values().filter_map(|pending| match pending.origin {
             Origin::Log { handled_before } => Some(handled_before),
-            Origin::Index { .. } | Origin::Scope => None,
+            Origin::Index | Origin::Scope => None,
         });
         positions.min().unwrap_or(handled)
     }
 
     fn command(&self, update: UpdateId, revision: Revision, origin: Origin) -> PendingCommand {
-        let mut command = PendingCommand::new(update, revision, origin);
-        command.keeps_waiting = matches!(origin, Origin::Index { .. }) && self.tasks.len() < MAX_KEPT_WAITING;
-        match &self.standing {
-            Some(standing) => command.admitting(standing.commands.clone(), standing.admission_signal.clone()),
-            None => command,
-        }
+        let mut command = PendingCommand::new(update, revision, origin, self.shared.clone(), self.worker.clock.now());
+        let waiting = self.pending.values().filter(|pending| pending.origin == Origin::Index);
+        command.is_excess = self.pending.len() >= MAX_WAITING && waiting.count() >= MAX_WAITING;
+        command
     }
 
     fn continue_in_background(&mut self, mut command: PendingCommand) {
@@ -142,8 +137,8 @@ impl CommandProcessor {
         {
             self.continue_in_background(self.command(command.update, revision, origin));
         }
-        if let Some(standing) = &self.standing {
-            standing.admission_signal.notify_one();
+        if let Some(shared) = &self.shared {
+            shared.admission_signal.notify_one();
         }
     }
 }

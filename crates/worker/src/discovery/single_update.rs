@@ -17,8 +17,8 @@ pub(crate) async fn poll_commands(worker: Worker, shared: Shared, update: Update
     loop {
         match worker.log.read_last(&update.stream()).await {
             Ok(Some(last)) if Some(last.revision) > processed => {
-                let mut pending = PendingCommand::new(update, last.revision, Origin::Scope)
-                    .admitting(shared.commands.clone(), shared.admission_signal.clone());
+                let mut pending =
+                    PendingCommand::new(update, last.revision, Origin::Scope, Some(shared.clone()), worker.clock.now());
                 pending.settle(&worker).await;
                 pending.report_truncation(&mut truncated);
                 processed = pending.seen;

@@ -7,8 +7,9 @@ use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::CheckpointMoved;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::Reason;
-use crate::store::checkpoint::Checkpoint;
+use crate::store::checkpoint::{self, Checkpoint};
 use crate::store::protection::protect;
+use crate::store::reads::has_lost_events;
 use crate::{ClusterHandle, Worker, WorkerError};
 
 /// Where a worker starts to process requests.
@@ -40,10 +41,17 @@ pub(crate) async fn first_checkpoint(worker: &Worker, start: StartPoint) -> Resu
         }
     }
 
-    match start {
-        StartPoint::Checkpoint => Err(error),
-        StartPoint::CheckpointOrBeginning => Ok(CheckpointMoved::default()),
+    // An earlier release's checkpoint was the only record of the requests that must never run.
+    let was_deleted = || async { Ok(has_lost_events(&*worker.log, &checkpoint::stream()).await?) };
+    if start == StartPoint::Checkpoint {
+        return Err(error);
     }
+    if with_retries(worker, was_deleted).await? {
+        // Another worker may have written one meanwhile, which hides its earlier ones.
+        let advice = "its checkpoint was deleted: run `esdb-rollout init`, which rejects the earlier requests";
+        return with_retries(worker, read).await?.ok_or_else(|| WorkerError::Store(advice.into()));
+    }
+    Ok(CheckpointMoved::default())
 }
 
 /// Restricts the clusters that are new to the event store, and warns of those whose requests would be rejected.

@@ -23,7 +23,7 @@ use crate::ports::{ReadError, StoredEvent};
 use crate::scope::Scope;
 use crate::store::heartbeats::heartbeat_of;
 use crate::store::queue::WhyQueued;
-use crate::update::booking::Booking;
+use crate::update::admission::{Candidate, Verdict};
 use crate::{HeartbeatStatus, Stop};
 
 /// How often a worker with no free slot checks for one.
@@ -139,7 +139,7 @@ impl Driver {
     }
 
     /// Acquires the lease by appending `WorkerAssigned`, unless this worker is stopping or the update has finished. A
-    /// booking that has missed its limit is rejected instead.
+    /// booking that has missed its limit is rejected instead, and a worker with a wrong clock leaves it to another.
     async fn acquire_lease(&mut self, reason: AssignedBecause) -> NextIteration {
         if *self.stop.borrow() != Stop::No {
             return NextIteration::Exit;
@@ -147,10 +147,10 @@ impl Driver {
         if self.aggregate.state().end.is_some() {
             return self.finish().await;
         }
-        if let Some(booking) = Booking::of(self.aggregate.state())
-            && let Some(missed) = booking.missed_start(self.worker.clock.wall())
-        {
-            return self.record(UpdateRejected { reasons: vec![missed] }).await;
+        match self.verdict_of_the_time().await {
+            Some(Verdict::Reject(reasons)) => return self.record(UpdateRejected { reasons }).await,
+            Some(Verdict::Wait(_)) => return NextIteration::Sleep(SLOT_POLL_INTERVAL),
+            Some(Verdict::Admit) | None => {}
         }
 
         let assigned = WorkerAssigned {
@@ -160,6 +160,15 @@ impl Driver {
         };
         self.lease.take_over_sent = Some(self.now());
         self.record(assigned).await
+    }
+
+    async fn verdict_of_the_time(&self) -> Option<Verdict> {
+        let state = self.aggregate.state();
+        if state.holder.is_some() {
+            return None;
+        }
+        let time = self.shared.time_for(state.request.as_ref()?, &self.worker, &self.handle).await;
+        Candidate::stored(self.update, state, time)?.verdict_of_the_time()
     }
 
     /// Takes the lease from another worker, unless the update belongs to another cluster that runs. If that is stopped,

@@ -6,7 +6,7 @@ use crate::event::{PlannedMember, Role, UpdateRequested};
 use crate::lifecycle::state::{Recorded, fold};
 use crate::ports::{EventLog, ReadError};
 use crate::store::reads::{UNTIMED, read_update, recent_admissions};
-use crate::supersede::claim;
+use crate::update::admission::claim;
 use crate::update::follow_up::TypesLeft;
 
 #[derive(Default)]

@@ -5,17 +5,20 @@ use crate::codec::Admissions;
 use crate::domain::ids::UpdateId;
 use crate::event::{Operation, Reason};
 use crate::ports::ReadError;
-use crate::store::bookings::admitted_since;
 use crate::store::reads::{UNTIMED, fold_aggregate, read_recent_admissions};
+use crate::store::summaries::admitted_since;
 use crate::update::Update;
-use crate::update::follow_up::{Recent, RecentUpdate, TypesLeft, overwrite, types_to_compare, unchecked};
+use crate::update::follow_up::{Recent, RecentUpdate, TypesLeft, overwrite, overwrite_by_booking, types_to_compare};
 
 /// The reason to reject the request, if it would overwrite a later resize.
 pub(super) async fn overwritten_by(for_request: SurveyRequest<'_>) -> Result<Option<Reason>, ReadError> {
-    match booked_resize(for_request) {
-        Some(booked) => overwritten_by_booking(booked, for_request).await,
-        None => since_undone(for_request, |undone, recent| overwrite(undone, for_request.request, recent)).await,
-    }
+    let SurveyRequest { request, log, .. } = for_request;
+    let Some(booked) = booked_resize(for_request) else {
+        return since_undone(for_request, |undone, recent| overwrite(undone, request, recent)).await;
+    };
+
+    let admitted = admitted_since(log, &request.cluster, booked.state().request_order).await?;
+    Ok(overwrite_by_booking(booked.state(), request, &admitted))
 }
 
 /// The types that the nodes of a rollback or retry must still have, because a later history is gone.
@@ -33,27 +36,6 @@ pub(super) fn booked_resize(for_request: SurveyRequest<'_>) -> Option<RecentUpda
     let SurveyRequest { request, spec, stored, .. } = for_request;
     let is_resize = spec.operation == Operation::Resize && spec.rollback_of.is_none();
     if is_resize && request.is_booking() { stored } else { None }
-}
-
-/// Nobody may be watching a booking, so a stream that cannot be read keeps it from running.
-async fn overwritten_by_booking(
-    booked: RecentUpdate<'_>,
-    for_request: SurveyRequest<'_>,
-) -> Result<Option<Reason>, ReadError> {
-    let SurveyRequest { request, log, .. } = for_request;
-    let admitted = admitted_since(log, &request.cluster, booked.update.request_order()).await?;
-    let mut updates = Vec::new();
-    for id in admitted.into_iter().filter(|id| *id != booked.id) {
-        match fold_aggregate(log, id, UNTIMED).await {
-            Ok(update) if !(RecentUpdate { id, update: &update }).is_deleted() => updates.push((id, update)),
-            Ok(_) | Err(ReadError::Refused { .. }) => return Ok(Some(unchecked(request, id))),
-            Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => return Err(error),
-        }
-    }
-
-    let mut recent = Vec::from_iter(updates.iter().map(|(id, update)| RecentUpdate { id: *id, update }));
-    recent.push(booked);
-    Ok(overwrite(booked.id, request, Recent(&recent)))
 }
 
 /// Evaluates a query of the resize that the request rolls back, if any, and of all later updates. An unreadable stream

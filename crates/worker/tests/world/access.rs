@@ -247,7 +247,7 @@ async fn a_stream_that_another_user_has_touched_is_not_listed() {
             assert_eq!(requested, Err(AppendError::Conflict { stream }), "{number}");
         }
     }
-    assert_eq!(index::end(&*rig.log).await, Ok(Revision(0)));
+    assert_eq!(index::end(&*rig.log).await, Ok(Revision(1)), "it has only its mark");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

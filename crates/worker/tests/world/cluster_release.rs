@@ -144,7 +144,7 @@ async fn an_update_stops_no_further_node_once_an_operator_has_released_its_clust
     // An operator appends the release after the admission, which is the stream's only event.
     let cluster = ClusterName::from("prod");
     let admitted = Some(Revision(0));
-    let release = AdmissionEvent::UpdateReleased(Release { update: rig.update, unreviewed: None });
+    let release = AdmissionEvent::UpdateReleased(Release { update: rig.update, unreviewed: None, summary: None });
     let release = encode_admission(&cluster, &release, admitted, &rig.worker(9).writer, rig.clock.wall()).unwrap();
     rig.log.append(&cluster.admission_stream(), Expected::after(admitted), vec![release]).await.unwrap();
     sleep(Duration::from_secs(60)).await;

@@ -218,7 +218,7 @@ async fn exactly_one_of_two_workers_admits_and_releases_an_update() {
     let steps = [
         (AdmissionEvent::UpdateAdmitted(admission), None, Revision(0)),
         (
-            AdmissionEvent::UpdateReleased(Release { update: update(0), unreviewed: None }),
+            AdmissionEvent::UpdateReleased(Release { update: update(0), unreviewed: None, summary: None }),
             Some(Revision(0)),
             Revision(1),
         ),

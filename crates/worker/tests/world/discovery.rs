@@ -164,7 +164,7 @@ async fn apply_keeps_a_listed_request_that_a_former_leader_does_not_have() {
     timeout(MINUTE / 2, advance_checkpoint(&stale.worker(0))).await.expect_err("it follows the index");
 
     let checkpoint = Checkpoint::read(&*rig.log).await.unwrap().record.unwrap();
-    assert_eq!((checkpoint.next_entry, checkpoint.waiting), (Some(Revision(1)), vec![rig.update]));
+    assert_eq!((checkpoint.next_entry, checkpoint.waiting), (Some(Revision(2)), vec![rig.update]));
 }
 
 /// A client with a login, of an event store without users, whose `/info` fails until this time.

@@ -202,6 +202,8 @@ async fn a_queued_update_costs_one_read_per_minute() {
 async fn a_booking_costs_one_read_per_minute_and_no_node_or_ec2_calls() {
     let rig = Rig::new(quick_world(53));
     submit(&rig, MANY, Some("2026-01-09T00:00:00Z")).await;
+    // A new booking is compared with its cluster.
+    tokio::time::sleep(Duration::from_mins(10)).await;
     let (counted, _stop) = spawn_counted(&rig, MANY, Limits::default());
     tokio::time::sleep(Duration::from_secs(180)).await;
     assert_eq!(admissions(&rig), 0);

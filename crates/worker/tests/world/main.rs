@@ -2,6 +2,7 @@
 //! servers or processes.
 
 mod access;
+mod admission;
 mod auto_scaling;
 mod cancel_and_rollback;
 mod capacity;

@@ -181,7 +181,7 @@ async fn a_paused_update_whose_stream_was_deleted_is_dropped_once_an_operator_re
     // An operator releases the cluster.
     let cluster = ClusterName::from("prod");
     let writer = rig.worker(9).writer;
-    let released = AdmissionEvent::UpdateReleased(Release { update: rig.update, unreviewed: None });
+    let released = AdmissionEvent::UpdateReleased(Release { update: rig.update, unreviewed: None, summary: None });
     let last = rig.log.read_last(&cluster.admission_stream()).await.unwrap().map(|e| e.revision);
     let released = encode_admission(&cluster, &released, last, &writer, rig.clock.wall()).unwrap();
     rig.log.append(&cluster.admission_stream(), Expected::after(last), vec![released]).await.unwrap();

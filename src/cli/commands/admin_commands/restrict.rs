@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::domain::ids::{ClusterName, INDEX_STREAM, NEXT_STREAM, StreamName};
 use crate::ports::{AppendError, Clock};
 use crate::store::locks::test_append;
+use crate::store::mark;
 use crate::store::tracked::Tracked;
 use crate::views::plain;
 use crate::views::screen::Screen;
@@ -95,6 +96,10 @@ pub(super) async fn execute(
     config: &Config,
     clock: &dyn Clock,
 ) -> Result<Vec<Tracked>, Failure> {
+    // A request that an earlier release has ignored must not be kept.
+    if !dry_run {
+        mark::complete(restricting.log).await?;
+    }
     let updates = restricting.updates_to_keep(clock, note).await?;
     if !dry_run {
         let of_notifications = crate::notify::streams(&config.notify, config.clusters.keys());

@@ -36,8 +36,7 @@ Shows the plan, asks for confirmation, and runs the update in this process. It n
 initialises the event store itself. If that needs an admin, `doctor` prints the command.
 
 The first write to a cluster has a question of its own, which --yes does not answer: a script needs
-`allow_writes = true` in the cluster's configuration. So has a --not-before that passed over a day ago, which a script
-must correct.
+`allow_writes = true` in the cluster's configuration.
 
 If you confirmed at the keyboard, it also asks at each gate of --gates, and keeps watching the cluster meanwhile.
 Otherwise, or after any answer but `yes`, it exits there with code 7.

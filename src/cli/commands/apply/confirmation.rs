@@ -10,14 +10,16 @@ use crate::app::failure::Failure;
 use crate::app::first_write::{self, Candidate, FirstWrite};
 use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::request::Submission;
-use crate::cli::commands::{plan, start};
+use crate::app::submit;
+use crate::cli::commands::plan;
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::follow::response::not_submitted;
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{form, note, print};
 use crate::cli::queries::first_write::confirm as confirm_first_write;
 use crate::cli::queries::permissions::check_first_write;
-use crate::event::{Spec, window};
+use crate::event::Spec;
 use crate::ports::ReadError;
 use crate::store::tracked::Tracked;
 use crate::views::plan::PlanView;
@@ -50,12 +52,8 @@ impl Apply<'_> {
         let log = self.foreground.log();
         let clock = self.foreground.clock();
 
-        start::refuse_if_invalid(submission, known_commands, log, clock).await?;
-        if let Some(refusal) = window::check_new(&submission.request)
-            && self.abandoned_request(&submission.request).await?.is_none()
-        {
-            start::refuse(&[refusal], &submission.request)?;
-        }
+        let checked = submit::check(submission, known_commands, log, clock).await;
+        checked.map_err(|error| not_submitted(error, &submission.request))?;
 
         let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
         let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
@@ -96,12 +94,6 @@ impl Apply<'_> {
         let mut announcing = std::pin::pin!(self.announce_runner(spec));
         let is_announced = announcing.as_mut().now_or_never().is_some();
 
-        // A request that still waits for a worker is no new one.
-        if let Some(start) = start::mistyped_start(&submission.request, clock.wall())
-            && self.abandoned_request(&submission.request).await?.is_none()
-        {
-            start::confirm_past_start(start, self.keyboard(), clock.wall()).await?;
-        }
         for write in self.first_writes(spec).await? {
             confirm_first_write(&write, self.config, self.keyboard()).await?;
             if let Some(cluster) = write.cluster() {

@@ -34,14 +34,14 @@ pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
 pub(crate) use self::task::Task;
 use self::task::requested_earlier;
 use crate::app::failure::Failure;
-use crate::app::names::fresh_id;
 use crate::app::request::Submission;
-use crate::app::start::{gossiped_members, submit};
+use crate::app::submit::{SeenCluster, submit};
 use crate::app::unfinished::{abandoned_request, is_same_request, unfinished_update};
 use crate::cli::commands::init::initialise;
 use crate::cli::commands::plan;
 use crate::cli::commands::status::ClusterOnly;
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::follow::response::not_submitted;
 use crate::cli::output::display::{ShownWait, UpdateDisplay};
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
@@ -199,6 +199,12 @@ impl Apply<'_> {
                 Err(self.different_request(&tracked, &submission.request))
             }
             Some(_) | None => {
+                // A booking is not planned again, because it may have been waiting for days.
+                if submission.request.is_booking()
+                    && let Some(booked) = self.abandoned_request(&submission.request).await?
+                {
+                    return self.resume(booked).await;
+                }
                 let answer = self.plan_and_confirm(&submission).await?;
                 self.start(answer, submission).await
             }
@@ -242,9 +248,9 @@ impl Apply<'_> {
         }
 
         let update = match self.abandoned_request(&submission.request).await? {
-            Some(update) => {
+            Some(waiting) => {
                 note("the same request is already waiting for a worker, so this command runs that one");
-                update
+                waiting.update
             }
             None => self.append_request(&submission).await?,
         };
@@ -257,24 +263,23 @@ impl Apply<'_> {
     }
 
     async fn append_request(&self, submission: &Submission) -> Result<UpdateId, Failure> {
-        let update = self.args.id.unwrap_or_else(|| UpdateId(fresh_id()));
-        let (members, terms) =
-            tokio::join!(gossiped_members(&*self.handle.admin, &self.handle.seeds), self.handle.store_terms());
-        let Err(failure) =
-            submit(update, submission, &members, terms, self.foreground.log(), self.foreground.clock()).await
-        else {
-            return Ok(update);
+        let Foreground { worker, known_commands, .. } = self.foreground;
+        let prepare = async { Ok(SeenCluster::through(self.handle).await) };
+        let submitting = submit(self.args.id, submission, known_commands, prepare, &*worker.log, &*worker.clock);
+        let error = match Box::pin(submitting).await {
+            Ok(submitted) => return Ok(submitted.update),
+            Err(error) => error,
         };
 
         // Another process with the same `--id` may have been faster.
-        match requested_earlier(&self.foreground.worker, self.args.id, submission).await? {
-            Some(_) => Ok(update),
-            None => Err(failure),
+        match requested_earlier(worker, self.args.id, submission).await? {
+            Some(tracked) => Ok(tracked.update),
+            None => Err(not_submitted(error, &submission.request)),
         }
     }
 
     /// An equal request that still waits for a worker, and that this command runs instead of a new one.
-    async fn abandoned_request(&self, request: &UpdateRequested) -> Result<Option<UpdateId>, Failure> {
+    async fn abandoned_request(&self, request: &UpdateRequested) -> Result<Option<Tracked>, Failure> {
         if self.args.id.is_some() {
             return Ok(None);
         }

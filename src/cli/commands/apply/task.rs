@@ -6,7 +6,7 @@ use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::app::request::Submission;
 use crate::app::request_differences::differences;
-use crate::app::start::list_if_repeated;
+use crate::app::submit::list_if_repeated;
 use crate::app::trust::require_operators;
 use crate::app::unfinished::{is_same_request, read_if_any_even_without_leader};
 use crate::cli::args::update::UpdateArgs;

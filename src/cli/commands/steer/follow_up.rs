@@ -9,21 +9,20 @@ use super::{await_effect, offer_help, print_revision, send};
 use crate::app::append::append_command;
 use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
-use crate::app::follow_up::{Resolved, Unresolved, prepare};
+use crate::app::follow_up::{Resolved, Unresolved, withdraw_replaced};
 use crate::app::kept_nodes::advice_in_advance;
-use crate::app::names::fresh_id;
-use crate::app::poll::store_terms;
-use crate::app::start::submit;
+use crate::app::request::Submission;
+use crate::app::submit::submit;
 use crate::app::unfinished::Replacement;
+use crate::app::validation::KnownCommands;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::follow::response::{Delays, report_response, update_ahead_warning};
+use crate::cli::follow::response::{Delays, not_submitted, report_response, update_ahead_warning};
 use crate::cli::named::{self, Selection, ShortId};
 use crate::cli::output::print::{form, note, note_screen, print};
 use crate::cli::output::status::run_command;
 use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::Event;
 use crate::event::window::closed;
@@ -200,7 +199,7 @@ pub(crate) async fn carry_out(
             for caveat in [resolved.caveat(follow_up), resolved.lost_start_time(follow_up)].into_iter().flatten() {
                 note(caveat);
             }
-            report_follow_up(resolved, follow_up, update, log, clock).await?;
+            report_follow_up(resolved, follow_up, update, log, polls).await?;
             Ok((update, Advice::default()))
         }
         Meaning::Continue { update, resume } => {
@@ -249,12 +248,17 @@ pub(crate) async fn submit_follow_up(
     log: &dyn EventLog,
     polls: &ClusterPolls<'_>,
 ) -> Result<UpdateId, Failure> {
-    let cluster = &follow_up.request.cluster;
-    let (members, terms) = tokio::join!(polls.members(cluster), store_terms(polls.config, polls.clients, cluster));
-    let submission = prepare(follow_up, log, polls.clock).await?;
-    let update = UpdateId(fresh_id());
-    submit(update, &submission, &members, terms, log, polls.clock).await?;
-    Ok(update)
+    let request = &follow_up.request;
+    let prepare = async {
+        let seen = polls.see(&request.cluster).await;
+        withdraw_replaced(follow_up, log, polls.clock).await?;
+        Ok(seen)
+    };
+
+    // Only the worker's configuration says whether it still has the command.
+    let submission = Submission { request: request.clone(), waivers: Vec::new() };
+    let submitted = Box::pin(submit(None, &submission, &KnownCommands::default(), prepare, log, polls.clock)).await;
+    Ok(submitted.map_err(|error| not_submitted(error, request))?.update)
 }
 
 /// The request in words, such as `rollback of prod to m6i.large`.
@@ -271,8 +275,9 @@ async fn report_follow_up(
     follow_up: &FollowUp,
     update: UpdateId,
     log: &dyn EventLog,
-    clock: &dyn Clock,
+    polls: &ClusterPolls<'_>,
 ) -> Result<(), Failure> {
+    let clock = polls.clock;
     let request = &follow_up.request;
     let replaces = request.supersedes.map(|old| format!("; update {old} ends first, with every node running"));
     ignore_broken_pipe(print(&update.to_string()))?;
@@ -292,7 +297,7 @@ async fn report_follow_up(
             note(&format!("to run it: {}", run_command(update)));
         }
     } else {
-        report_response(&delays, Replacement::CancelFirst, log, clock, &Config::default(), update).await?;
+        report_response(&delays, Replacement::CancelFirst, log, clock, polls.config, update).await?;
     }
 
     note_what_is_kept(resolved);

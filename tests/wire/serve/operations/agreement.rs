@@ -90,7 +90,11 @@ async fn store(rig: &Rig, events: &[Value]) {
     let admission = Admission { update: rig.update };
     let mut admissions = vec![AdmissionEvent::UpdateAdmitted(admission)];
     if history.state().end.is_some() {
-        admissions.push(AdmissionEvent::UpdateReleased(Release { update: rig.update, unreviewed: None }));
+        admissions.push(AdmissionEvent::UpdateReleased(Release {
+            update: rig.update,
+            unreviewed: None,
+            summary: None,
+        }));
     }
 
     let cluster = ClusterName::from("prod");

@@ -33,6 +33,7 @@ impl State {
         if is_first {
             self.is_truncated = recorded.revision != Revision(0);
             self.requested_at = Some(recorded.at);
+            self.request_order = recorded.order;
             self.evolve_first(&recorded.body);
             return true;
         }

@@ -112,7 +112,10 @@ impl ForeignChange {
 pub struct State {
     /// The revision and id of the last event.
     pub last: Option<(Revision, Uuid)>,
+    /// By the requester's clock, if the request has that time.
     pub requested_at: Option<jiff::Timestamp>,
+    /// Where and when the event store stored the request. Its age counts from that time.
+    pub request_order: StoredOrder,
     pub last_at: Option<jiff::Timestamp>,
     /// When this process first saw the last event, on the monotonic clock.
     pub last_seen: Option<Moment>,

@@ -22,6 +22,11 @@ impl State {
         self.last.map(|(revision, _)| revision)
     }
 
+    /// Whether the stream has its first event, and neither a lease holder nor an end.
+    pub fn awaits_worker(&self) -> bool {
+        self.last.is_some() && !self.is_truncated && self.holder.is_none() && self.end.is_none()
+    }
+
     pub fn member(&self, node: &NodeName) -> Option<&PlannedMember> {
         self.plan.as_ref().and_then(|p| p.members.iter().find(|m| &m.node == node))
     }

@@ -6,7 +6,7 @@ use crate::domain::ids::{Address, Revision};
 use crate::domain::origin::Origin;
 use crate::domain::time::Moment;
 use crate::event::fields::UnusedField;
-use crate::event::{Event, UpdateRequested};
+use crate::event::{Event, StoredOrder, UpdateRequested};
 
 /// An event of the stream, as it was read.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,6 +17,7 @@ pub struct Recorded {
     pub at: jiff::Timestamp,
     /// When this process first saw the event, on the monotonic clock. For decisions.
     pub seen: Moment,
+    pub order: StoredOrder,
     pub body: Body,
     /// Who wrote the event, if that was recorded. For display only: no fold reads it.
     pub origin: Option<Box<Origin>>,
@@ -31,20 +32,21 @@ pub struct RequestExtras {
     pub(crate) unused_fields: Vec<UnusedField>,
     /// The members that the requester saw. Empty if it recorded none.
     pub(crate) members: Vec<Address>,
-    pub(crate) order: StoredOrder,
-}
-
-/// Orders the events of different streams as the event store does, whatever the clocks of their writers showed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StoredOrder {
-    /// Servers before 22.10 report none.
-    pub(crate) commit_position: Option<u64>,
-    pub(crate) created: jiff::Timestamp,
 }
 
 impl Recorded {
     pub fn new(revision: Revision, id: Uuid, at: jiff::Timestamp, seen: Moment, body: impl Into<Body>) -> Self {
-        Self { revision, id, at, seen, body: body.into(), origin: None, request_extras: RequestExtras::default() }
+        let order = StoredOrder { position: None, created: at };
+        Self {
+            revision,
+            id,
+            at,
+            seen,
+            order,
+            body: body.into(),
+            origin: None,
+            request_extras: RequestExtras::default(),
+        }
     }
 
     /// The event, if it could be parsed.

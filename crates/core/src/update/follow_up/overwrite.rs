@@ -10,16 +10,47 @@ use std::collections::BTreeMap;
 use super::{FollowUp, Recent, RecentUpdate, requests_type};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
-use crate::event::{Operation, Reason, UpdateRequested};
+use crate::event::{Operation, Reason, ResizedNode, StoredOrder, UpdateRequested, UpdateSummary};
 use crate::lifecycle::observed::SurveyedMember;
 use crate::lifecycle::state::State;
 
 /// The type that a resize left to each node.
 pub type TypesLeft = BTreeMap<NodeName, InstanceType>;
 
+/// An update as its release summarises it, so that its history need not be read.
+#[derive(Clone, Debug)]
+pub struct Summarised {
+    pub id: UpdateId,
+    /// `None` if the history is gone.
+    pub summary: Option<UpdateSummary>,
+}
+
+impl RecentUpdate<'_> {
+    pub fn summarised(self) -> Summarised {
+        let state = self.state();
+        let mut resized = Vec::new();
+        for member in state.plan.iter().flat_map(|plan| &plan.members) {
+            let node = &member.node;
+            let to = state.recorded_type(member);
+            let is_requested = state.request.as_ref().is_some_and(|request| resizes(request, node));
+            if is_requested && (state.results.contains_key(node) || *to != member.old_type) {
+                resized.push(ResizedNode { node: node.clone(), from: member.old_type.clone(), to: to.clone() });
+            }
+        }
+
+        let summary = UpdateSummary { requested: state.request_order, resized };
+        Summarised { id: self.id, summary: if self.is_deleted() { None } else { Some(summary) } }
+    }
+}
+
+impl Summarised {
+    pub(crate) fn is_requested_after(&self, order: StoredOrder) -> bool {
+        self.summary.as_ref().is_some_and(|summary| summary.requested > order)
+    }
+}
+
 /// Refuses `request`, a follow-up of `earlier`, if a later resize left one of its nodes with a type that `earlier`
-/// neither left nor now requests. `earlier` may also be the booking that has this request. An update that `recent` lacks
-/// proves nothing.
+/// neither left nor now requests. An update that `recent` lacks proves nothing.
 pub fn overwrite(earlier: UpdateId, request: &UpdateRequested, recent: Recent<'_>) -> Option<Reason> {
     let earlier = recent.get(earlier)?;
     let state = earlier.state();
@@ -33,32 +64,37 @@ pub fn overwrite(earlier: UpdateId, request: &UpdateRequested, recent: Recent<'_
     }
 
     if state.plan.is_none() && state.request.as_ref().is_some_and(UpdateRequested::is_booking) {
-        let changes = overwritten_by_booking(earlier, request, recent)?;
-        return Some(booking_refusal(format!("this would overwrite a later resize: {changes}"), request));
+        let later = Vec::from_iter(recent.requested_after(earlier).map(RecentUpdate::summarised));
+        return overwrite_by_booking(state, request, &later);
     }
 
-    let later = Vec::from_iter(recent.after(earlier).filter(|update| update.is_resize()));
-    let changes = overwritten(earlier.state(), request, &later);
-    if changes.is_empty() {
-        return None;
-    }
+    let later = Vec::from_iter(recent.after(earlier).map(RecentUpdate::summarised));
+    let changes = overwritten(state, request, later.iter())?;
     Some(Reason::of(
         Code::OVERWRITES_LATER_RESIZE,
-        format!("this would overwrite a later resize: {}", changes.join("; ")),
+        format!("this would overwrite a later resize: {changes}"),
         format!("the types that update {} left", earlier.id),
         remedy(&request.apply_command()),
     ))
 }
 
+/// Refuses the request of a booked resize if it would overwrite one of the updates that were `admitted` since. Nobody may
+/// be watching a booking, so an update that is unknown keeps it from running.
+pub fn overwrite_by_booking(booked: &State, request: &UpdateRequested, admitted: &[Summarised]) -> Option<Reason> {
+    if let Some(deleted) = admitted.iter().find(|update| update.summary.is_none()) {
+        return Some(unchecked(request, deleted.id));
+    }
+    let changes = overwritten_by_booking(booked, request, admitted)?;
+    Some(booking_refusal(format!("this would overwrite a later resize: {changes}"), request))
+}
+
 /// Describes the changes that a booking would overwrite, of the resizes that were requested after it.
 pub(crate) fn overwritten_by_booking(
-    booked: RecentUpdate<'_>,
+    booked: &State,
     request: &UpdateRequested,
-    recent: Recent<'_>,
+    admitted: &[Summarised],
 ) -> Option<String> {
-    let later = Vec::from_iter(recent.requested_after(booked).filter(|update| update.is_resize()));
-    let changes = overwritten(booked.state(), request, &later);
-    (!changes.is_empty()).then(|| changes.join("; "))
+    overwritten(booked, request, admitted.iter().filter(|update| update.is_requested_after(booked.request_order)))
 }
 
 /// The types that `earlier` left to the nodes of its follow-up `request`, if a later history is gone.
@@ -102,7 +138,7 @@ pub fn changed_since(
 }
 
 /// Refuses a resize that has waited or is retried, because the history of an update that has run since is gone.
-pub fn unchecked(request: &UpdateRequested, deleted: UpdateId) -> Reason {
+fn unchecked(request: &UpdateRequested, deleted: UpdateId) -> Reason {
     booking_refusal(format!("this may overwrite update {deleted}, whose history was deleted"), request)
 }
 
@@ -142,43 +178,40 @@ fn remedy(command: &str) -> String {
 }
 
 /// Describes what `request` would overwrite. For each node, only the latest of the `later` resizes counts.
-fn overwritten(earlier: &State, request: &UpdateRequested, later: &[RecentUpdate<'_>]) -> Vec<String> {
+fn overwritten<'a>(
+    earlier: &State,
+    request: &UpdateRequested,
+    later: impl Iterator<Item = &'a Summarised>,
+) -> Option<String> {
     let mut latest = BTreeMap::new();
-    for resize in later {
-        let state = resize.state();
-        let Some(later_request) = &state.request else { continue };
-        for node in state.results.keys().filter(|node| resizes(later_request, node)) {
-            latest.insert(node, resize);
+    let mut before_next_change = BTreeMap::new();
+    for Summarised { id, summary } in later {
+        for ResizedNode { node, from, to } in summary.iter().flat_map(|summary| &summary.resized) {
+            latest.insert(node, (*id, to));
+            if from != to {
+                before_next_change.entry(node).or_insert(from);
+            }
         }
     }
 
     let mut changes: BTreeMap<_, Vec<&str>> = BTreeMap::new();
-    for (node, resize) in latest.into_iter().filter(|(node, _)| resizes(request, node)) {
-        let Some(current_type) = type_left(resize.state(), node) else { continue };
+    for (node, (update, current_type)) in latest.into_iter().filter(|(node, _)| resizes(request, node)) {
         // An update without a plan left the type that the node had before its next change.
-        let before_next_change = || later.iter().find_map(|next| type_replaced(next.state(), node));
-        let left_by_earlier = type_left(earlier, node).or_else(before_next_change).unwrap_or(current_type);
+        let planned = earlier.member(node).map(|member| earlier.recorded_type(member));
+        let left_by_earlier = planned.or(before_next_change.get(node).copied()).unwrap_or(current_type);
         if left_by_earlier != current_type && !requests_type(request, node, current_type) {
-            changes.entry((resize.id, current_type)).or_default().push(node.as_str());
+            changes.entry((update, current_type)).or_default().push(node.as_str());
         }
     }
+    if changes.is_empty() {
+        return None;
+    }
 
-    changes
-        .iter()
-        .map(|((update, left), nodes)| format!("update {update} left {} as {left}", nodes.join(", ")))
-        .collect()
+    let described =
+        changes.iter().map(|((update, left), nodes)| format!("update {update} left {} as {left}", nodes.join(", ")));
+    Some(Vec::from_iter(described).join("; "))
 }
 
 fn resizes(request: &UpdateRequested, node: &NodeName) -> bool {
     request.selects(node) && request.wanted_type(node).is_some()
-}
-
-fn type_left<'a>(state: &'a State, node: &NodeName) -> Option<&'a InstanceType> {
-    state.member(node).map(|member| state.recorded_type(member))
-}
-
-/// The type that an update found, if it left the node with another.
-fn type_replaced<'a>(state: &'a State, node: &NodeName) -> Option<&'a InstanceType> {
-    let member = state.member(node)?;
-    (*state.recorded_type(member) != member.old_type).then_some(&member.old_type)
 }

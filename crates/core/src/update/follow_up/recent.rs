@@ -19,11 +19,11 @@ pub struct RecentUpdate<'a> {
 }
 
 impl<'a> RecentUpdate<'a> {
-    pub(super) fn state(self) -> &'a State {
+    pub fn state(self) -> &'a State {
         self.update.state()
     }
 
-    pub(super) fn cluster(self) -> Option<&'a ClusterName> {
+    pub fn cluster(self) -> Option<&'a ClusterName> {
         Some(&self.state().request.as_ref()?.cluster)
     }
 
@@ -137,9 +137,9 @@ impl<'a> Recent<'a> {
     }
 
     /// The updates of the same cluster that were requested after a booking, which may have been admitted after them.
-    pub fn requested_after(self, booked: RecentUpdate<'a>) -> impl Iterator<Item = RecentUpdate<'a>> {
+    pub(crate) fn requested_after(self, booked: RecentUpdate<'a>) -> impl Iterator<Item = RecentUpdate<'a>> {
         let of_cluster = self.0.iter().copied().filter(move |update| update.cluster() == booked.cluster());
-        of_cluster.filter(move |other| other.update.request_order() > booked.update.request_order())
+        of_cluster.filter(move |other| other.state().request_order > booked.state().request_order)
     }
 
     /// The earlier updates of the same cluster, newest first.

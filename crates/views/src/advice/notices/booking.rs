@@ -8,6 +8,7 @@ use crate::domain::reason::Code;
 use crate::event::window::date;
 use crate::summary::progress::Progress;
 use crate::text::quoted;
+use crate::update::admission::Cause;
 use crate::update::booking::{Booking, Outlook};
 
 /// Names a booking with its target and time, and says what will become of it.
@@ -21,23 +22,25 @@ pub fn notice(progress: &Progress, booking: Booking<'_>, outlook: &Outlook, now:
     let book_again = format!("{cancel} && {}", booking.request.booking_command());
     let thaw = format!("esdb-rollout thaw --cluster {}", quoted(booking.request.cluster.as_str()));
     match outlook {
-        Outlook::OnTime => Notice::new(Severity::Info, Code::NOT_BEFORE, None, format!("booked: {subject}")),
-        Outlook::Due => advising(
+        Outlook::Waits(Cause::StartTime(_)) => {
+            Notice::new(Severity::Info, Code::NOT_BEFORE, None, format!("booked: {subject}"))
+        }
+        Outlook::Waits(Cause::Busy(active)) => {
+            let what = format!("is due, and starts when update {active} has ended");
+            advising(warning(Code::CLUSTER_BUSY, &what), "to withdraw it", cancel)
+        }
+        Outlook::Waits(Cause::Freeze(until)) if booking.is_missed(*until) => {
+            let what = format!("will be rejected, unless the freeze ends by {}", in_words(booking.deadline));
+            advising(warning(Code::START_MISSED, &what), "to end it", thaw)
+        }
+        Outlook::Waits(Cause::Freeze(until)) => {
+            warning(Code::FROZEN, &format!("is delayed by the freeze until {}", in_words(*until)))
+        }
+        Outlook::Due | Outlook::Waits(_) => advising(
             warning(Code::REQUEST_QUEUED, "is due, and starts as soon as a worker can"),
             "to withdraw it",
             cancel,
         ),
-        Outlook::Behind(active) => {
-            let what = format!("is due, and starts when update {active} has ended");
-            advising(warning(Code::CLUSTER_BUSY, &what), "to withdraw it", cancel)
-        }
-        Outlook::FrozenUntil(until) => {
-            warning(Code::FROZEN, &format!("is delayed by the freeze until {}", in_words(*until)))
-        }
-        Outlook::FrozenPastLimit => {
-            let what = format!("will be rejected, unless the freeze ends by {}", in_words(booking.deadline));
-            advising(warning(Code::START_MISSED, &what), "to end it", thaw)
-        }
         Outlook::Missed => {
             advising(warning(Code::START_MISSED, "is overdue, and will be rejected"), "to withdraw it", cancel)
         }

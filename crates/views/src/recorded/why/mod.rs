@@ -19,7 +19,7 @@ pub use self::operator::held_by_a_person;
 pub use self::precedence::{blocker, why};
 pub use self::predecessor::awaiting_predecessor;
 pub(crate) use self::request::worker_remedy;
-pub use self::request::{booking_remedy, scheduled};
+pub use self::request::{booking_remedy, no_worker, scheduled};
 use crate::domain::reason::Code;
 use crate::event::{Number, Reason, StepDelayed, UpdateParked};
 use crate::lifecycle::measurement::Measurement;

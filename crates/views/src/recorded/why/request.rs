@@ -28,7 +28,7 @@ pub(super) fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp)
     let request = state.request.as_ref();
     if state.holder.is_none() {
         // Only the superseded update's own stream shows whether it has ended.
-        let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(&update, state, now)) };
+        let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(update, state, now)) };
         let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
         return Some(Why::of(Code::WAITS_FOR_SUPERSEDED, waits).remedy(status_remedy(old)));
     }
@@ -65,14 +65,14 @@ pub fn scheduled(start: jiff::Timestamp) -> Why {
 
 /// The time since the request.
 fn waited(state: &State, now: jiff::Timestamp) -> String {
-    short_seconds(state.requested_at.map_or(0.0, |at| seconds_between(at, now)))
+    short_seconds(seconds_between(state.request_order.created, now))
 }
 
 pub(super) fn status_remedy(other: UpdateId) -> String {
     format!("check that update: `esdb-rollout status {other}`")
 }
 
-pub(super) fn no_worker(id: &dyn std::fmt::Display, state: &State, now: jiff::Timestamp) -> Why {
+pub fn no_worker(id: UpdateId, state: &State, now: jiff::Timestamp) -> Why {
     Why::of(Code::NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now)))
         .remedy(worker_remedy(&apply_command(id)))
 }

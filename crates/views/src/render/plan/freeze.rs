@@ -6,7 +6,7 @@ use serde::Serialize;
 use super::schedule;
 use crate::domain::reason::Code;
 use crate::event::{Reason, UpdateRequested};
-use crate::update::booking::Booking;
+use crate::update::admission::Candidate;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -29,7 +29,8 @@ impl PlannedFreeze {
         if schedule::due_start(request, now) >= self.until {
             return None;
         }
-        if request.spec.start_within_seconds.is_some() && Booking::requested_at(request, now).deadline > self.until {
+        let booking = Candidate::unstored(request, now).booking();
+        if request.spec.start_within_seconds.is_some() && booking.is_some_and(|booking| booking.deadline > self.until) {
             return None;
         }
         Some(Reason::of(

@@ -37,6 +37,11 @@ impl Resize {
         UpdateRequested { supersedes: Some(self.rig.update), ..esdb_rollout_rig::request("m6i.xlarge") }
     }
 
+    /// Such a request that is admitted, and that its plan then rejects.
+    fn rejected_successor(&self) -> UpdateRequested {
+        UpdateRequested { plan_digest: Some("0".repeat(16)), ..self.successor() }
+    }
+
     /// Appends `request` as another update, limited to the dead follower. The same worker runs it.
     async fn submit_next(&self, number: u128, request: UpdateRequested) -> Self {
         let rig = Rig { update: UpdateId(uuid::Uuid::from_u128(number)), ..self.rig.share() };
@@ -73,7 +78,7 @@ async fn no_update_but_the_successor_resumes_a_group_that_was_left_suspended() {
     let old = Resize::with_a_dead_follower().await;
 
     // The successor is rejected, so it resumes nothing.
-    let successor = old.submit_resize(7, "m6i.nonesuch", Some(old.rig.update)).await;
+    let successor = old.submit_next(7, old.rejected_successor()).await;
     successor.expect(2 * MINUTE, "rejected", 1, &OURS).await;
 
     // The old update has ended, so this one is not its successor.
@@ -162,8 +167,7 @@ async fn a_successor_guards_the_suspension_while_it_waits_for_its_window() {
 async fn what_is_still_suspended_is_adopted_through_unplanned_updates() {
     let mut last = Resize::with_a_dead_follower().await;
     for number in [7, 8] {
-        let not_before = Some(last.rig.clock.wall() + 600 * MINUTE);
-        last = last.submit_next(number, UpdateRequested { not_before, ..last.successor() }).await;
+        last = last.submit_next(number, last.rejected_successor()).await;
         sleep(MINUTE / 2).await;
     }
 

@@ -7,7 +7,7 @@ use esdb_rollout_core::domain::environment::{AwsAccount, CredentialsState, WRONG
 use esdb_rollout_core::domain::ids::{Address, InstanceId, ProcessId, Revision, UpdateId};
 use esdb_rollout_core::domain::instance::Instance;
 use esdb_rollout_core::domain::time::Moment;
-use esdb_rollout_core::event::{ApprovalGranted, CancelRequested, RetryRequested, RollbackRequested};
+use esdb_rollout_core::event::{ApprovalGranted, CancelRequested, CheckOutcome, RetryRequested, RollbackRequested};
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{CallClass, Clock, ClusterAdmin, Expected, Fleet, FleetError, NodeError, Wanted};
 use esdb_rollout_rig::{Rig, Snapshot, quick_world};
@@ -238,18 +238,18 @@ async fn an_instance_whose_node_still_responds_keeps_its_type() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_wrong_clock_refuses_only_a_scheduled_update() {
+async fn a_wrong_clock_delays_only_a_scheduled_update() {
     // A start time makes the update a scheduled one, even if it has passed.
-    let past = json!("2025-01-01T00:00:00Z");
-    for (not_before, is_waived, has_no_date, verdict) in [
-        (&past, false, false, "rejected"),
-        (&past, true, false, "completed"),
-        (&past, false, true, "completed"),
-        (&Value::Null, false, false, "completed"),
+    let past = json!("2025-12-31T23:55:00Z");
+    for (not_before, is_waived, has_no_date, waits) in [
+        (&past, false, false, true),
+        (&past, true, false, false),
+        (&past, false, true, false),
+        (&Value::Null, false, false, false),
     ] {
         let (rig, machine) = Machine::new(764);
         machine.set(|f| {
-            f.hours_ahead = -2;
+            f.hours_ahead = 2;
             f.has_no_date = has_no_date;
         });
         request(&rig, json!({ "notBefore": not_before, "nodes": ["esdb-4"] })).await;
@@ -259,9 +259,14 @@ async fn a_wrong_clock_refuses_only_a_scheduled_update() {
         }
 
         let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
-        let stream = ends_as(&rig, verdict).await;
-        let plan_and_events = format!("{:?}{}", stream.state().plan, stream.lines());
-        assert!(plan_and_events.contains("clockDiffers"), "{stream}");
+        if waits {
+            sleep(seconds(600)).await;
+            assert_eq!(rig.read().await.recorded().len(), 1);
+            machine.repair();
+        }
+        let stream = ends_as(&rig, "completed").await;
+        let check = stream.state().plan.as_ref().unwrap().checks.iter().find(|check| check.code == "clockDiffers");
+        assert_eq!(check.unwrap().outcome == Some(CheckOutcome::Passed), waits, "{stream}");
     }
 }
 

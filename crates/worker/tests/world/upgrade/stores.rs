@@ -14,10 +14,9 @@ use esdb_rollout_core::event::{Reason, Run};
 use esdb_rollout_core::ports::{Expected, NewEvent, Position, SystemClock};
 use esdb_rollout_rig::users::OPERATOR;
 use esdb_rollout_rig::{Rig, quick_world};
-use esdb_rollout_sim::model::WorldConfig;
+use esdb_rollout_sim::model::{WorldConfig, Write};
 use esdb_rollout_sim::world::SimWorld;
-use esdb_rollout_store::bookings::{self, Search};
-use esdb_rollout_store::checkpoint::Checkpoint;
+use esdb_rollout_store::checkpoint::{self, Checkpoint};
 use esdb_rollout_store::freeze::frozen;
 use esdb_rollout_store::index;
 use esdb_rollout_store::locks::restriction;
@@ -25,6 +24,7 @@ use esdb_rollout_store::reads::recent_admissions;
 use esdb_rollout_store::status::{Intervals, Scope, StatusReader};
 use esdb_rollout_store::streams::freeze_stream;
 use esdb_rollout_store::tracked::Tracked;
+use esdb_rollout_store::waiting::{self, Search};
 use esdb_rollout_worker::{Commands, Job, RunResult, StartPoint, Stop, Terms};
 use jiff::Timestamp;
 use serde_json::{Value, json};
@@ -139,7 +139,7 @@ async fn the_request_that_waits_in_a_restricted_store_is_run() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_request_that_the_checkpoint_had_passed_stays_ignored() {
+async fn a_request_that_the_checkpoint_had_passed_is_rejected() {
     // Without users, an earlier release may replace the checkpoint after the current one has listed the request.
     let without_users = Rig::new(quick_world(47));
     without_users.append(esdb_rollout_rig::request("m6i.xlarge").into(), 1).await;
@@ -154,11 +154,42 @@ async fn a_request_that_the_checkpoint_had_passed_stays_ignored() {
         crate::access::write(&rig, &CHECKPOINT_STREAM.into(), CHECKPOINT, json!(request.position)).await;
 
         let (worker, _stop) = rig.spawn(9);
-        sleep(Duration::from_secs(120)).await;
-        assert_eq!(rig.read().await.recorded().len(), 1, "{name}");
-        let checkpoint = Checkpoint::read(&*rig.log).await.unwrap().record.unwrap();
-        assert!(checkpoint.first_unprocessed().0 > 0 && checkpoint.waiting.is_empty(), "{name}: {checkpoint:?}");
+        assert_eq!(rig.until_end(LIMIT).await.expect_rejected().reasons[0].code, "askedTooEarly", "{name}");
         worker.abort();
+        rig.world.stop();
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_request_that_the_release_ignored_never_runs_although_the_checkpoint_is_deleted() {
+    for (name, is_deleted_first) in [(FROZEN[0], false), (FROZEN[1], false), (FROZEN[0], true), (FROZEN[1], true)] {
+        // The checkpoint passes the restart, and holds both bookings.
+        let rig = recorded_store(name).await;
+        let [_, up, restart, down] = updates_of(name).try_into().unwrap();
+        let mut checkpoint = Checkpoint::read(&*rig.log).await.unwrap().record.unwrap();
+        checkpoint.next_entry = Some(index::end(&*rig.log).await.unwrap());
+        checkpoint.waiting = vec![up, down];
+        crate::access::write(&rig, &CHECKPOINT_STREAM.into(), CHECKPOINT, json!(checkpoint)).await;
+
+        if !is_deleted_first {
+            let (worker, _stop) = rig.spawn(8);
+            sleep(Duration::from_secs(30)).await;
+            worker.abort();
+        }
+        rig.delete(CHECKPOINT_STREAM, Write::Delete).await;
+        if is_deleted_first {
+            let (worker, _stop) = rig.spawn(8);
+            let error = worker.await.unwrap().unwrap_err().to_string();
+            assert!(error.contains("esdb-rollout init"), "{name}: {error}");
+            checkpoint::initialise(&*rig.log, uuid::Uuid::max()).await.unwrap();
+        }
+
+        let _worker = rig.spawn(9);
+        sleep(Duration::from_secs(30)).await;
+        let ignored = Rig { update: restart, ..rig.share() }.read().await;
+        assert_eq!(ignored.expect_rejected().reasons[0].code, "askedTooEarly", "{name}");
+        let waiting = Checkpoint::read(&*rig.log).await.unwrap().record.unwrap().waiting;
+        assert_eq!(waiting, if is_deleted_first { vec![] } else { vec![up, down] }, "{name}");
         rig.world.stop();
     }
 }
@@ -177,7 +208,7 @@ async fn a_frozen_store_shows_its_bookings_its_request_and_its_freeze() {
         assert_eq!(statuses(&rig, name).await, expected, "{name}");
 
         let [_, up, _, down] = updates_of(name).try_into().unwrap();
-        let booked = bookings::waiting(&*rig.log, &*rig.clock, std::slice::from_ref(&prod), Search::All).await.unwrap();
+        let booked = waiting::bookings(&*rig.log, &*rig.clock, std::slice::from_ref(&prod), Search::All).await.unwrap();
         assert_eq!(Vec::from_iter(booked.iter().map(|booking| booking.update)), [up, down], "{name}");
 
         let freeze = frozen(&*rig.log, &prod, rig.clock.wall()).await.unwrap().unwrap();

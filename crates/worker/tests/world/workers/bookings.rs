@@ -84,6 +84,10 @@ async fn a_booking_never_undoes_an_emergency_resize_even_to_fridays_type() {
             undo.until_end(LIMIT).await.assert_completed();
         }
 
+        // Its release says what it did.
+        sleep(Duration::from_secs(10)).await;
+        emergency.tombstone(emergency.update.stream().as_str()).await;
+
         friday.until_end(LIMIT).await.assert_completed();
         if is_rolled_back {
             monday.until_end(LIMIT).await.assert_completed();

@@ -9,7 +9,7 @@ use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::app::follow_up_plan::{Outlook, PlannedFollowUp};
 use crate::app::plan::{PlanTarget, plan_follow_up};
-use crate::app::supersede::is_about_aws_access;
+use crate::app::planned_later::is_about_aws_access;
 use crate::app::unfinished::unfinished_update;
 use crate::app::validation::KnownCommands;
 use crate::cli::wire::{fleet_without_prompt, handle, identify_own_machine, neighbours};

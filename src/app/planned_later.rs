@@ -1,62 +1,31 @@
 //! Checks a request that a worker plans only later, when the superseded update is cancelled or the start time has come.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::app::request::Submission;
 use crate::app::validation::KnownCommands;
 use crate::domain::reason;
 use crate::event::{Reason, UpdateRequested};
-use crate::plan::{Theme, Waiver, find};
+use crate::plan::{Theme, find};
 use crate::ports::{Clock, EventLog};
-use crate::worker::{ClusterHandle, Neighbours, Preview, PreviewEnd, preview_until};
-
-/// Enough for one survey of a cluster in which a node hangs, and for the wait for that node's gossip.
-const TIMEOUT: Duration = Duration::from_secs(25);
+use crate::worker::{self, ClusterHandle};
 
 /// Whether a worker would reject the request too late for its author to correct it.
 pub(crate) fn is_planned_later(request: &UpdateRequested, clock: &dyn Clock) -> bool {
     request.supersedes.is_some() || request.starts_after(clock.wall()) || request.spec.start_within_seconds.is_some()
 }
 
-/// Returns the reasons for which the request will be rejected whenever it is planned.
-///
-/// # Errors
-/// Describes why the cluster could not be surveyed from here.
+/// [`worker::lasting_refusals`], for a submission.
 pub(crate) async fn lasting_refusals(
-    Submission { request, waivers }: &Submission,
+    submission: &Submission,
     commands: &KnownCommands,
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
 ) -> Result<Vec<Reason>, String> {
+    let request = &submission.request;
     let spec = commands.resolve(&request.spec, &request.cluster);
-    let neighbours = Neighbours::new();
-    let waivers: Vec<Waiver> = waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect();
-    let preview =
-        preview_until(PreviewEnd::MembersObserved, (cluster, &neighbours), log, clock, &spec, request, &waivers);
-    let Ok(Preview { assessment, survey, .. }) = tokio::time::timeout(TIMEOUT, Box::pin(preview)).await else {
-        return Err(format!("the nodes or EC2 did not respond within {} s", TIMEOUT.as_secs()));
-    };
-
-    // If no member has an instance, this machine probably has other AWS settings than the worker.
-    if !survey.members.is_empty() {
-        let lasting: Vec<Reason> = assessment.reasons.into_iter().filter(is_lasting).collect();
-        if !lasting.is_empty() {
-            return Ok(lasting);
-        }
-    }
-
-    let mut survey_errors = survey.reasons.into_iter().map(|reason| reason.found).chain(survey.missing);
-    match survey_errors.next() {
-        Some(error) => Err(error),
-        None => Ok(Vec::new()),
-    }
-}
-
-/// Whether a worker that plans the request later would refuse it for the same reason.
-pub(super) fn is_lasting(reason: &Reason) -> bool {
-    find(&reason.code).is_some_and(|check| check.lasting)
+    worker::lasting_refusals(cluster, log, clock, &spec, request, &submission.valid_waivers()).await
 }
 
 /// Whether a check that refuses a request now may pass by the time that a worker plans it.
