@@ -8,13 +8,17 @@ use uuid::Uuid;
 
 use crate::invariants::{Checker, START, operation_of};
 use crate::on_call::Append;
-use crate::scenario::{Act, OLD, Scenario, TARGET};
+use crate::restriction::CHECKPOINT;
+use crate::scenario::{Act, Cue, OLD, Scenario, TARGET};
 use crate::undo::SECOND_TYPE;
 
 /// The `by` of the emergency resize.
 pub const IN_AN_EMERGENCY: &str = "eve";
 
 const EMERGENCY: Uuid = Uuid::from_u128(0xabc0_4100);
+const REPEAT: Uuid = Uuid::from_u128(0xabc0_4110);
+
+const MISTYPED: &str = "m6i.larg";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum BookingAct {
@@ -25,6 +29,14 @@ pub enum BookingAct {
         starts_in: Option<Duration>,
         limit: Option<Duration>,
     },
+    /// Books a resize that supersedes the active update.
+    Supersedes {
+        number: u8,
+        target: &'static str,
+        starts_in: Duration,
+    },
+    /// Repeats a booking under another ID.
+    Repeats(u8),
     Cancels(u8),
     /// Requests a resize that starts now, and supersedes the active update.
     Emergency(&'static str),
@@ -56,6 +68,13 @@ impl BookingAct {
                 }
                 request(id(number), data)
             }
+            Self::Supersedes { number, target, starts_in } => {
+                let mut data = resize_to(target);
+                data["notBefore"] = json!(START + now + starts_in);
+                data["supersedes"] = json!(c.active?);
+                request(id(number), data)
+            }
+            Self::Repeats(number) => request(REPEAT, c.histories.get(&id(number))?[0].data.clone()),
             Self::Cancels(number) => c.histories.contains_key(&id(number)).then(|| Append {
                 update: id(number),
                 after: None,
@@ -122,10 +141,44 @@ pub fn draw(s: &mut Scenario) {
         let at = r.millis(0, 60_000);
         s.acts.extend((0..s.workers).map(|worker| (at, Act::RetireWorker(worker))));
     }
+    add_accidents(s, &mut Random::named(s.seed, "admission"));
     s.acts.sort_by_key(|(at, _)| *at);
 
     s.steered = true;
-    s.ends_within *= 2 + u32::from(count);
+    s.ends_within *= 4 + u32::from(count);
+}
+
+fn add_accidents(s: &mut Scenario, r: &mut Random) {
+    if r.percent(30) {
+        s.acts.push((r.millis(0, 40_000), Act::Booking(BookingAct::Repeats(0))));
+    }
+    if r.percent(30) {
+        let target = r.pick(&[OLD, SECOND_TYPE, MISTYPED]).expect("the list is not empty");
+        let supersedes = BookingAct::Supersedes { number: 8, target, starts_in: r.millis(0, 300_000) };
+        s.acts.push((r.millis(5_000, 60_000), Act::Booking(supersedes)));
+    }
+    if r.percent(40) {
+        let at = r.millis(5_000, 60_000);
+        s.acts.push((at, Act::AdminDeletes(CHECKPOINT)));
+        if r.percent(70) {
+            s.acts.extend((0..s.workers).map(|worker| (at, Act::CrashWorker(worker))));
+        }
+    }
+}
+
+/// Books a resize twice, and tries to replace the running one with a mistyped booking, and then with a correct one. An
+/// admin deletes the checkpoint while they wait.
+pub fn book_with_accidents(s: &mut Scenario) {
+    let seconds = Duration::from_secs;
+    let books = BookingAct::Books { number: 0, target: TARGET, starts_in: Some(seconds(150)), limit: None };
+    let supersedes = |number, target| BookingAct::Supersedes { number, target, starts_in: seconds(100) };
+    s.acts.extend([(seconds(1), Act::Booking(books)), (seconds(3), Act::Booking(BookingAct::Repeats(0)))]);
+    s.cued.extend([
+        (Cue::SecondNode, seconds(0), Act::Booking(supersedes(1, MISTYPED))),
+        (Cue::SecondNode, seconds(2), Act::Booking(supersedes(2, TARGET))),
+        (Cue::SecondNode, seconds(20), Act::AdminDeletes(CHECKPOINT)),
+    ]);
+    s.steered = true;
 }
 
 /// Books the scenario's own resize, and three more. The first of these is voided by the second, which waits for the

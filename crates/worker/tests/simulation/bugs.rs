@@ -214,6 +214,10 @@ pub enum Bug {
     OverlooksAnotherName,
     /// Admits a booking before its start time.
     AdmitsABookingEarly,
+    /// Continues at the end of the index after the checkpoint is deleted.
+    ForgetsTheWaitingRequests,
+    /// Takes two equal bookings for different ones.
+    RunsARepeatedBooking,
     /// Starts a booking after its limit.
     IgnoresTheStartLimit,
     /// Takes an emergency resize for one that was requested before the booking.
@@ -328,6 +332,8 @@ impl Bug {
         (Bug::RecreatesWithoutALock, "access"),
         (Bug::OverlooksAnotherName, "name"),
         (Bug::AdmitsABookingEarly, "booked"),
+        (Bug::ForgetsTheWaitingRequests, "served"),
+        (Bug::RunsARepeatedBooking, "booked once"),
         (Bug::IgnoresTheStartLimit, "start limit"),
         (Bug::OverwritesALaterResize, "later resize"),
         (Bug::OverwritesADeletedResize, "later resize"),

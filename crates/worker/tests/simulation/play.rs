@@ -459,7 +459,10 @@ impl Play {
         let now = self.shared.cluster.with(|w| w.now());
         let what =
             format!("all faults have been repaired for {} s, and the update has not ended", time_limit.as_secs());
-        self.shared.checker(|c| c.violation("L1", now, what));
+        self.shared.checker(|c| {
+            c.check_served(now);
+            c.violation("L1", now, what);
+        });
     }
 
     /// Stops the workers, and collects the checker's findings.
@@ -904,7 +907,11 @@ impl Play {
             Act::IntruderBeats => drop(tokio::spawn(restriction::beat_as_intruder(self.store.event_log()))),
             Act::ClientUsesTheOffer => drop(tokio::spawn(restriction::use_the_offer(self.store.event_log()))),
             Act::AdminDeletes(stream) => {
-                if self.are_commands_stored() && self.shared.observe(|c, _| c.access.has_only_served_requests()) {
+                let is_recoverable = self.shared.observe(|c, _| match stream {
+                    restriction::CHECKPOINT => c.access.is_marked,
+                    _ => c.access.has_only_served_requests() && self.are_commands_stored(),
+                });
+                if is_recoverable {
                     tokio::spawn(restriction::soft_delete(self.shared.store.clone(), stream));
                 }
             }

@@ -58,7 +58,7 @@ pub enum Act {
     IntruderBeats,
     /// Another client uses the reservation that is on offer.
     ClientUsesTheOffer,
-    /// An admin soft-deletes this stream, unless a request is on its way to a worker.
+    /// An admin soft-deletes this stream, unless the index lacks its mark, or a request may be under the offer.
     AdminDeletes(&'static str),
     OperatorStops(usize),
     OperatorStarts(usize),

@@ -90,6 +90,7 @@ impl Bug {
             Bug::SkipsTheFirstWrite => steering::canary_with_a_blocked_probe(seed),
             Bug::ReversesItsUndo => steering::repeated_rollback(seed),
             Bug::AdmitsABookingEarly | Bug::IgnoresTheStartLimit => steering::booked_weekend(seed),
+            Bug::ForgetsTheWaitingRequests | Bug::RunsARepeatedBooking => steering::bookings_with_accidents(seed),
             Bug::OverwritesALaterResize => steering::emergency_after_a_booking(seed),
             Bug::OverwritesADeletedResize => steering::rollback_after_a_deleted_resize(seed),
             Bug::IgnoresTheDwellTime => steering::dwell_time(seed),

@@ -23,6 +23,11 @@ impl Bug {
                 event.position = None;
                 event.created = START;
             }
+            (Bug::RunsARepeatedBooking, "UpdateRequested") => {
+                event.data["nodeTimeoutSeconds"] = json!(600 + event.id.as_u128() % 1000);
+            }
+            (Bug::ForgetsTheWaitingRequests, "IndexMarked") => event.data["nextEntry"] = json!(1000),
+            (Bug::OverwritesALaterResize, "UpdateReleased") => event.data["summary"] = Value::Null,
             (_, "UpdateRequested") => self.reads_request(&mut event.data),
             (Bug::OverlooksAnotherName, "UpdatePlanned") if crate::other_name::owns(event.stream.as_str()) => {
                 event.data["members"] = json!([]);

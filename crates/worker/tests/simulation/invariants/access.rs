@@ -29,9 +29,8 @@ pub struct AccessTruth {
     deleted: BTreeSet<String>,
     /// The checkpoints and offers whose sender may not have seen a deletion. The server accepts them without a lock.
     unaware: BTreeSet<Uuid>,
-    /// The streams of the requests that were made while the checkpoint was deleted, and their rejections.
-    requested_without_checkpoint: BTreeSet<String>,
-    rejected_without_checkpoint: BTreeSet<Uuid>,
+    /// Whether the index has its mark, with or without users.
+    pub is_marked: bool,
 }
 
 impl AccessTruth {
@@ -53,23 +52,12 @@ impl AccessTruth {
         }
     }
 
-    /// Whether this rejection is of a request that was made while the checkpoint, which confirms the restriction, was gone.
-    pub fn may_have_lacked_the_checkpoint(&self, rejection: Uuid) -> bool {
-        self.rejected_without_checkpoint.contains(&rejection)
-    }
-
     fn is_missing(&self, stream: &str) -> bool {
         self.deleted.contains(stream) && !self.written.contains(stream)
     }
 
     fn follow_request(&mut self, record: &Record) {
         let kind = record.event_type.as_str();
-        if kind == "UpdateRequested" && self.is_missing(CHECKPOINT) {
-            self.requested_without_checkpoint.insert(record.stream.clone());
-        }
-        if kind == "UpdateRejected" && self.requested_without_checkpoint.contains(&record.stream) {
-            self.rejected_without_checkpoint.insert(record.id);
-        }
         if ["WorkerAssigned", "UpdateRejected", "UpdateCancelled"].contains(&kind) {
             self.served.insert(record.stream.clone());
         }
@@ -91,6 +79,7 @@ impl Checker {
         let stream = record.stream.as_str();
         let is_ours =
             ["$$", "clusterUpdate-", "update", "probeWrites-"].iter().any(|prefix| stream.starts_with(prefix));
+        self.access.is_marked |= record.event_type == "IndexMarked";
         if !self.access.has_users || !is_ours {
             return;
         }

@@ -1,4 +1,4 @@
-//! The rules for requests with a start time or a limit. S9 and L1 show that each ends once, and releases its cluster.
+//! The rules for requests that wait. S9 and L1 show that each ends once, and releases its cluster.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use esdb_rollout_sim::world::World;
 use jiff::{SignedDuration, Timestamp};
 use uuid::Uuid;
 
-use super::{Checker, Entry, START, has_event, short};
+use super::{Checker, Entry, MINUTE, START, has_event, short};
 use crate::deleted_resize::{DELETED, FOLLOW_UP};
 use crate::undo::SECOND_TYPE;
 
@@ -46,6 +46,10 @@ fn is_booking(request: &Entry) -> bool {
     start_time(request).is_some() || limit(request).is_some()
 }
 
+fn is_rejection(entry: &Entry, code: &str) -> bool {
+    entry.kind == "UpdateRejected" && entry.list("reasons").any(|reason| reason["code"] == code)
+}
+
 impl Checker {
     /// `booked`: checks an admission or a release, which was first sent at `sent`.
     pub(super) fn check_booked_admission(&mut self, w: &World, kind: &str, update: Uuid, sent: Duration) {
@@ -59,10 +63,20 @@ impl Checker {
 
         let Some(request) = self.histories.get(&update).and_then(|history| history.first()) else { return };
         if let Some(start) = start_time(request)
-            && request.data.get("supersedes").is_none()
             && self.wall(sent).is_some_and(|wall| wall + TOLERANCE < start)
+            && self.admission_time(sent).is_some_and(|time| time + TOLERANCE < start)
         {
             self.violation("booked", w.now(), format!("{} holds the cluster before {start}", short(update)));
+        }
+    }
+
+    /// `served`: checks a run that has exceeded its time limit. A request may rightly wait for an active update.
+    pub fn check_served(&mut self, now: Duration) {
+        let waits = |history: &[Entry]| !has_event(history, "WorkerAssigned") && !history.iter().any(Entry::is_end);
+        if self.active.is_none()
+            && let Some((update, _)) = self.histories.iter().find(|(_, history)| waits(history))
+        {
+            self.violation("served", now, format!("{} has neither a lease holder nor an end", short(*update)));
         }
     }
 
@@ -74,8 +88,19 @@ impl Checker {
         if let Some(fault) = self.overwritten_deleted_resize(w, update, entry) {
             self.violation("later resize", w.now(), fault);
         }
+        // No request of a scenario precedes the initialisation.
+        if is_rejection(entry, "askedTooEarly") {
+            self.violation("served", w.now(), format!("{} is dropped", short(update)));
+        }
         if !is_booking(&self.histories[&update][0]) {
             return;
+        }
+
+        if let Some(fault) = self.fault_of_clock(update, entry) {
+            self.violation("start limit", w.now(), fault);
+        }
+        if let Some(fault) = self.repeated_booking(update, entry) {
+            self.violation("booked once", w.now(), fault);
         }
 
         if let Some(fault) = self.fault_of_limit(update, entry) {
@@ -104,7 +129,7 @@ impl Checker {
         let earliest_deadline = start_time(request).unwrap_or(START).max(START) + limit;
         let latest_deadline = earliest_deadline.max(START + request.at + limit);
 
-        let is_missed = entry.kind == "UpdateRejected" && entry.list("reasons").any(|r| r["code"] == "startMissed");
+        let is_missed = is_rejection(entry, "startMissed");
         if is_missed && (wall + TOLERANCE < earliest_deadline || has_event(earlier, "WorkerAssigned")) {
             return Some(format!("startMissed at {wall}, with the limit {earliest_deadline}"));
         }
@@ -115,6 +140,30 @@ impl Checker {
             && !has_event(earlier, "CancelRequested");
         (is_start && wall > latest_deadline + TOLERANCE)
             .then(|| format!("a worker is assigned at {wall}, after the limit {latest_deadline}"))
+    }
+
+    /// A worker whose clock has been wrong for a minute rejects no booking because of its limit.
+    fn fault_of_clock(&self, update: Uuid, entry: &Entry) -> Option<String> {
+        let sent = self.sent_at(entry);
+        let is_wrong = |at| self.wall(at) != self.admission_time(at);
+        let was_wrong = is_wrong(sent) && is_wrong(sent.saturating_sub(MINUTE));
+        (was_wrong && is_rejection(entry, "startMissed")).then(|| format!("a wrong clock rejects {}", short(update)))
+    }
+
+    /// A booking does not run after an equal one, if both were waiting at the same time.
+    fn repeated_booking(&self, update: Uuid, entry: &Entry) -> Option<String> {
+        let request = &self.histories[&update][0];
+        if entry.kind != "UpdatePlanned" {
+            return None;
+        }
+
+        let has_done_it = |other: &[Entry]| {
+            let assigned = other.iter().find(|e| e.kind == "WorkerAssigned");
+            let has_waited = other[0].at < request.at && assigned.is_some_and(|assigned| assigned.at > request.at);
+            other[0].data == request.data && has_waited && has_event(other, "UpdateCompleted")
+        };
+        let (first, _) = self.histories.iter().find(|(_, other)| has_done_it(other))?;
+        Some(format!("{} repeats {}", short(update), short(*first)))
     }
 
     /// A booking changes no instance that later requests have left with a type that is neither the one they found nor

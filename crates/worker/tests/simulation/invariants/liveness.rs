@@ -271,7 +271,7 @@ impl Checker {
             // The rule `name` judges it.
             Some("otherName") => true,
             Some("overwritesLaterResize") => (0..self.nodes.len()).any(|n| self.has_type_of_deleted_resize(w, n)),
-            Some("storeOpen") => self.access.is_open() || self.access.may_have_lacked_the_checkpoint(entry.id),
+            Some("storeOpen") => self.access.is_open(),
             Some("votersDiffer") => {
                 (0..self.voters).any(|n| self.hazard_since(Hazard::ClusterSize(n), self.sent_at(entry)).is_some())
             }

@@ -41,6 +41,8 @@ impl Case {
             ensure(has_failed || !self.is_undisturbed(), played, "a failure with catchUpUnconfirmed")
         } else if setup.booked {
             self.check_bookings(played)
+        } else if setup.accidents {
+            self.check_accidents(played)
         } else if setup.overtaken {
             self.check_overtaken(played)
         } else if setup.undone {
@@ -160,6 +162,22 @@ impl Case {
             ensure(reasons.any(|reason| reason["code"] == code), played, &format!("a rejection with {code}"))?;
         }
         ensure(played.stops == [2, 2, 2], played, "two stops of each node")
+    }
+
+    fn check_accidents(&self, played: &Played) -> Checked {
+        if self.is_steered() {
+            return Ok(());
+        }
+
+        let entries = || played.histories.values().flatten();
+        for code in ["alreadyBooked", "unknownInstanceType"] {
+            let mut reasons = entries().flat_map(|entry| entry.list("reasons"));
+            ensure(reasons.any(|reason| reason["code"] == code), played, &format!("a rejection with {code}"))?;
+        }
+        let count = |kind: &str| entries().filter(|entry| entry.kind == kind).count();
+        ensure(played.verdict == "UpdateCancelled" && count("CancelRequested") == 1, played, "one cancellation")?;
+        ensure(count("UpdateCompleted") == 2, played, "two completed bookings")?;
+        ensure(played.stops == [1, 1, 1], played, "one stop of each node")
     }
 
     fn check_overtaken(&self, played: &Played) -> Checked {

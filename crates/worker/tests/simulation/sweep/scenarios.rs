@@ -128,6 +128,9 @@ impl Setup {
         if self.booked {
             crate::bookings::book_a_weekend(s);
         }
+        if self.accidents {
+            crate::bookings::book_with_accidents(s);
+        }
         if self.overtaken {
             crate::deleted_resize::add(s);
         }

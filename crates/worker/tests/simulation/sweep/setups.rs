@@ -108,6 +108,8 @@ pub struct Setup {
     pub overtaken: bool,
     /// Whether the update is booked, and three more bookings follow.
     pub booked: bool,
+    /// Whether bookings are repeated, mistyped and supersede it, and the checkpoint is deleted while they wait.
+    pub accidents: bool,
     /// Whether the first of two workers is in another account, and each precondition in turn blocks the last node.
     pub hazards: bool,
     /// What the event store denies for four minutes, from the second node's update on.
@@ -216,6 +218,7 @@ impl Setup {
             undone,
             overtaken,
             booked,
+            accidents,
             hazards,
             denial,
             sleeps,
@@ -259,6 +262,7 @@ impl Setup {
             (undone, "+undone"),
             (overtaken, "+overtaken"),
             (booked, "+booked"),
+            (accidents, "+accidents"),
             (hazards, "+hazards"),
             (sleeps, "+sleeps"),
             (steps, "+steps"),
@@ -447,6 +451,8 @@ fn rare_setups() -> Vec<Setup> {
         Setup { unvalidated: true, ..resize },
         Setup { booked: true, ..resize },
         Setup { booked: true, restricted: true, ..resize },
+        Setup { accidents: true, ..resize },
+        Setup { accidents: true, restricted: true, ..resize },
         Setup { operation: Operation::Image, ..resize },
         Setup { operation: Operation::HeldImage, ..resize },
         Setup { operation: Operation::UpgradeOnce, ..resize },

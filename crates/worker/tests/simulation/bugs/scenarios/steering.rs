@@ -6,11 +6,11 @@ use esdb_rollout_sim::model::Fault;
 use serde_json::json;
 
 use super::{SECOND, requesting};
-use crate::bookings::{BookingAct, book_a_weekend};
+use crate::bookings::{BookingAct, book_a_weekend, book_with_accidents};
 use crate::bugs::Bug;
 use crate::canary;
 use crate::lasting::{Damage, LastingFault};
-use crate::scenario::{Act, Command, OLD, Scenario};
+use crate::scenario::{Act, Command, Cue, OLD, Scenario};
 use crate::undo::SECOND_TYPE;
 
 pub fn light_canary(seed: u64) -> Scenario {
@@ -34,6 +34,13 @@ pub fn repeated_rollback(seed: u64) -> Scenario {
 pub fn booked_weekend(seed: u64) -> Scenario {
     let mut s = requesting(seed, json!({}));
     book_a_weekend(&mut s);
+    s
+}
+
+pub fn bookings_with_accidents(seed: u64) -> Scenario {
+    let mut s = requesting(seed, json!({}));
+    book_with_accidents(&mut s);
+    s.cued.extend((0..s.workers).map(|worker| (Cue::SecondNode, 20 * SECOND, Act::CrashWorker(worker))));
     s
 }
 
