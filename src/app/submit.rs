@@ -115,7 +115,7 @@ pub(crate) async fn check(
     reasons.extend(waivers.iter().filter_map(waiver_refusal));
 
     if reasons.is_empty() && (request.is_booking() || request.supersedes.is_some()) {
-        let streams = Box::pin(Streams::read(&candidate, Purpose::First, log, clock)).await?;
+        let streams = Box::pin(Streams::read(&candidate, Purpose::UNSTORED, log, clock)).await?;
         reasons = candidate.refusals(&streams.snapshot());
     }
     if reasons.is_empty() { Ok(()) } else { Err(NotSubmitted::Refused(reasons)) }

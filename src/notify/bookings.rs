@@ -196,7 +196,11 @@ impl<'a> ChannelAlerts<'a> {
     /// Reads the watched and the new requests. Returns the next record, and the alerts that it claims.
     async fn examine(&self) -> Result<(Record, Vec<(Finding, Tracked)>), ReadError> {
         let Worker { log, clock, .. } = self.worker;
-        let time = self.worker.clusters[self.cluster].time(&**clock);
+        let handle = &self.worker.clusters[self.cluster];
+        if handle.time(&**clock).is_disputed {
+            handle.compare_clock().await;
+        }
+        let time = handle.time(&**clock);
         let now = time.now;
         let Record { next_entry, bookings: candidates } = self.with_new_requests().await?;
         // One alert about the clock is enough, however many requests wait.

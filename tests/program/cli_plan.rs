@@ -436,7 +436,7 @@ fn the_plan_of_an_unfinished_request_says_that_apply_continues_it() {
 }
 
 #[test]
-fn only_a_new_window_is_refused_for_opening_on_either_of_two_days() {
+fn a_window_is_refused_for_opening_on_either_of_two_days() {
     let fixture = with_worker();
     let with_window = |command: &[&str], cron: &str| {
         fixture.outcome(&[command, &SCHEDULED, &["--window", &format!("{cron}/1h/UTC")]].concat())
@@ -448,28 +448,6 @@ fn only_a_new_window_is_refused_for_opening_on_either_of_two_days() {
     for cron in ["0 2 * * SAT#2", "0 2 8-14 * +SAT", "0 2 ? * SAT", "0 2 8-14 * ?"] {
         assert_outcome(with_window(&["plan"], cron), 0, &[]);
     }
-
-    // An earlier release has stored such a window.
-    let update = Uuid::from_u128(7);
-    let window = json!({ "cron": either_day, "minutes": 60, "timeZone": "UTC" });
-    let request =
-        json!({ "cluster": "prod", "targetInstanceType": SCHEDULED[1], "notBefore": SCHEDULED[3], "window": window });
-    let event = ProposedEvent {
-        id: update,
-        event_type: "UpdateRequested".into(),
-        is_json: true,
-        data: request.to_string().into_bytes(),
-        metadata: Vec::new(),
-    };
-    fixture.write_stream(&format!("clusterUpdate-{update}"), Write::Append(vec![event]));
-    wait_until("the booking", 30, || fixture.output_of(&["list"]).contains(&update.to_string()));
-
-    let (_, repeated) = with_window(&["apply", "--yes", "--timeout", "1s"], either_day);
-    assert!(repeated.contains("the same request is already waiting"), "{repeated}");
-    fixture.run_ok(&["cancel", &update.to_string()]);
-    wait_until("its end", 30, || fixture.output_of(&["status", &update.to_string()]).contains("ancelled"));
-    let retry = fixture.run_ok(&["retry", &update.to_string()]);
-    assert_eq!(fixture.history(retry.trim())[0]["data"]["window"], window);
 }
 
 #[test]

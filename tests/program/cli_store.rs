@@ -184,7 +184,7 @@ fn an_update_runs_end_to_end_from_the_command_line() {
 
     let list = fixture.run_ok(&["list", "--output", "json"]);
     let ids: Vec<String> = list.lines().map(|l| json(l)["update"].as_str().expect("an id").to_owned()).collect();
-    assert_eq!(ids, [third.as_str(), &second, &id], "newest first, without requests from before `init`");
+    assert_eq!(ids, [third.as_str(), &second, &id, old.trim()], "newest first");
 
     // Two updates were admitted, and the rejected request is counted separately.
     let (code, stdout, stderr) = fixture.run(&["list", "--limit", "1"]);
@@ -291,7 +291,7 @@ fn a_missing_worker_is_reported() {
     assert!(fixture.run_ok(&["status", early]).contains("storeNotInitialised"));
     fixture.run_ok(&["init"]);
     let output = fixture.run_ok(&["status", early]);
-    assert!(output.contains("askedTooEarly") && output.contains("queued"), "{output}");
+    assert!(output.contains("askedTooEarly") && output.contains("ejected"), "{output}");
 
     // A request for a cluster that is not configured here.
     let (code, stdout, stderr) = fixture.run(&["start", "--cluster", "prdo", "--target-type", "m6i.xlarge"]);
@@ -309,13 +309,10 @@ fn a_missing_worker_is_reported() {
     assert_eq!(code, exit::STILL_RUNNING, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
 
-    // Only that one is listed.
+    // Only that one is queued.
     let list = fixture.run_ok(&["list"]);
-    assert!(list.contains(&id) && list.contains("queued"), "{list}");
-    assert!(
-        !list.contains(early) && !list.contains(&elsewhere),
-        "one precedes `init`, and the other is for another cluster: {list}"
-    );
+    let has_row = |id: &str, state: &str| list.lines().any(|line| line.starts_with(id) && line.contains(state));
+    assert!(has_row(&id, "queued") && has_row(early, "rejected") && !list.contains(&elsewhere), "{list}");
     let of_cluster = fixture.run_ok(&["status", "--cluster", "prod"]);
     assert!(of_cluster.contains(&id), "{of_cluster}");
 

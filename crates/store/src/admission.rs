@@ -17,16 +17,21 @@ pub struct Streams {
     claimant: Option<Tracked>,
     superseded: Option<Tracked>,
     bookings: Vec<Tracked>,
+    takes_turns: bool,
     pub freeze: Option<Freeze>,
 }
 
-/// What a verdict is needed for. The other bookings may be many, so they are read only if they matter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
-    /// The first verdict on a request, which finds an equal booking.
-    First,
-    /// A later one.
-    Repeated,
+/// Who needs a verdict. The other bookings may be many, so they are read only if they matter.
+#[derive(Clone, Copy, Debug)]
+pub struct Purpose {
+    /// Whether it is the first verdict on the request, which looks for an equal booking.
+    pub is_first: bool,
+    /// Whether it is a standing worker's, which starts due bookings in turn.
+    pub takes_turns: bool,
+}
+
+impl Purpose {
+    pub const UNSTORED: Self = Self { is_first: true, takes_turns: false };
 }
 
 impl Streams {
@@ -38,13 +43,13 @@ impl Streams {
     ) -> Result<Self, ReadError> {
         let request = candidate.request;
         let cluster = &request.cluster;
-        let mut streams = Self::default();
-        if purpose == Purpose::Repeated && candidate.starts_later() && request.supersedes.is_none() {
+        let mut streams = Self { takes_turns: purpose.takes_turns, ..Self::default() };
+        if !purpose.is_first && candidate.starts_later() && request.supersedes.is_none() {
             return Ok(streams);
         }
 
         // The bookings come first, because a worker may admit one meanwhile.
-        if request.is_booking() && purpose == Purpose::First {
+        if request.is_booking() && purpose.is_first {
             streams.bookings = waiting::bookings(log, clock, std::slice::from_ref(cluster), Search::Listed).await?;
         }
         streams.admissions = Admissions::fold(&read_recent_admissions(log, cluster, 1).await?);
@@ -64,7 +69,7 @@ impl Streams {
 
         if request.is_booking() && !candidate.starts_later() {
             streams.freeze = frozen(log, cluster, candidate.now()).await?;
-            if active.is_none() && streams.freeze.is_none() {
+            if purpose.takes_turns && active.is_none() && streams.freeze.is_none() {
                 streams.bookings = waiting::bookings(log, clock, std::slice::from_ref(cluster), Search::All).await?;
             }
         }
@@ -79,7 +84,7 @@ impl Streams {
             claimant: self.claimant.as_ref().map(Tracked::as_recent),
             superseded: self.superseded.as_ref().map(Tracked::as_recent),
             bookings: self.bookings.iter().map(Tracked::as_recent).collect(),
-            takes_turns: true,
+            takes_turns: self.takes_turns,
             frozen_until: self.freeze.as_ref().map(|freeze| freeze.until),
         }
     }

@@ -11,7 +11,6 @@ use crate::domain::ids::ClusterName;
 use crate::domain::time::Moment;
 use crate::event::UpdateRequested;
 use crate::ports::Clock;
-use crate::scope::Scope;
 use crate::survey::{environment, survey_members};
 use crate::update::admission::{Candidate, Time};
 use crate::{ClusterHandle, Neighbours, Shared, Worker};
@@ -32,6 +31,12 @@ impl ClusterHandle {
         environment(self, clock).clock.filter(ClockOffset::is_excessive)
     }
 
+    /// Calls the nodes and EC2 for the `Date` headers of their responses. An idle worker has seen none, a node's clock may
+    /// be the wrong one, and earlier responses are outdated after the machine has slept.
+    pub async fn compare_clock(&self) {
+        _ = tokio::time::timeout(TIMEOUT, survey_members(self, &Neighbours::new()).boxed()).await;
+    }
+
     /// The time for a standing worker's decisions about this cluster.
     pub fn time(&self, clock: &dyn Clock) -> Time {
         let now = clock.wall();
@@ -46,11 +51,10 @@ impl Shared {
     /// The time at which this worker judges a request. `apply` goes by its own clock, and its plan refuses a wrong one.
     pub(crate) async fn time_for(&self, request: &UpdateRequested, worker: &Worker, cluster: &ClusterHandle) -> Time {
         let clock = &*worker.clock;
-        if !matches!(self.scope, Scope::Clusters(_)) || !Candidate::depends_on_time(request) {
+        if !self.scope.is_standing() || !Candidate::depends_on_time(request) {
             return clock.wall().into();
         }
 
-        // An idle worker has seen no response. A node's clock may be the wrong one, and the machine may have slept.
         if environment(cluster, clock).clock.is_none_or(|offset| offset.is_excessive()) {
             self.clock_check.compare(&request.cluster, cluster, clock).await;
         }
@@ -59,14 +63,13 @@ impl Shared {
 }
 
 impl ClockCheck {
-    /// Calls the nodes and EC2 for the `Date` headers of their responses.
     async fn compare(&self, name: &ClusterName, cluster: &ClusterHandle, clock: &dyn Clock) {
         let mut compared_at = self.0.lock().await;
         if compared_at.get(name).is_some_and(|at| clock.now().since(*at) < INTERVAL) {
             return;
         }
 
-        _ = tokio::time::timeout(TIMEOUT, survey_members(cluster, &Neighbours::new()).boxed()).await;
+        cluster.compare_clock().await;
         compared_at.insert(name.clone(), clock.now());
         if let Some(offset) = cluster.wrong_clock(clock) {
             tracing::error!(cluster = %name, "scheduled requests wait, because this worker's clock is {offset}");

@@ -112,14 +112,16 @@ async fn preview_until(
     let mut spec = requested.clone();
     let for_request = Some(SurveyRequest { request, spec: requested.spec(), stored: None, log });
 
-    let (AdmissionCheck { refused, ahead, is_booked }, (), (), ()) = tokio::join!(
-        check_admission(end, cluster, log, &**clock, requested, request),
-        async {
-            // No lasting check depends on them.
-            if end == PreviewEnd::SurveyTimeout {
-                known_restarts.load_known_restarts(&request.cluster, log).await;
-            }
-        },
+    let check_the_rest = async {
+        // No lasting check depends on these.
+        if end == PreviewEnd::MembersObserved {
+            return AdmissionCheck::default();
+        }
+        let restarts = known_restarts.load_known_restarts(&request.cluster, log);
+        tokio::join!(check_admission(cluster, log, &**clock, requested, request), restarts).0
+    };
+    let (AdmissionCheck { refused, ahead, is_booked }, (), ()) = tokio::join!(
+        check_the_rest,
         load_earlier_updates(&mut spec, &request.cluster, log, &**clock),
         Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested))
     );
@@ -194,6 +196,7 @@ fn observed_without_lease<'a>(
     }
 }
 
+#[derive(Default)]
 struct AdmissionCheck {
     /// The reasons why the request would not be admitted.
     refused: Vec<Reason>,
@@ -203,7 +206,6 @@ struct AdmissionCheck {
 }
 
 async fn check_admission(
-    end: PreviewEnd,
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -211,9 +213,7 @@ async fn check_admission(
     request: &UpdateRequested,
 ) -> AdmissionCheck {
     let candidate = Candidate::unstored(request, clock.wall()).validated(spec, &cluster.policy.allowed_types);
-    // The caller of a short preview has its own verdict.
-    let purpose = if end == PreviewEnd::SurveyTimeout { Purpose::First } else { Purpose::Repeated };
-    let (streams, unread) = match Streams::read(&candidate, purpose, log, clock).await {
+    let (streams, unread) = match Streams::read(&candidate, Purpose::UNSTORED, log, clock).await {
         Ok(streams) => (streams, None),
         Err(error) => (Streams::default(), Some(not_read(&error))),
     };

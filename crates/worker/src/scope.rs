@@ -16,6 +16,10 @@ pub(crate) enum Scope {
 }
 
 impl Scope {
+    pub fn is_standing(&self) -> bool {
+        matches!(self, Scope::Clusters(_))
+    }
+
     /// The clusters whose requests the worker accepts. Clients read them from its heartbeats to check that a new
     /// request will be picked up.
     pub fn served_clusters(&self, worker: &Worker) -> Vec<ClusterName> {

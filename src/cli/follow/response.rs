@@ -15,7 +15,9 @@ use crate::cli::output::terminal::shown_id;
 use crate::cli::queries::heard::reader;
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
-use crate::domain::reason::{CLUSTER_BUSY, FAILURES_IN_A_ROW, NO_WORKER, NOT_BEFORE, NOT_BEGUN, WAITS_FOR_ROOM};
+use crate::domain::reason::{
+    BAD_REQUEST, CLUSTER_BUSY, FAILURES_IN_A_ROW, NO_WORKER, NOT_BEFORE, NOT_BEGUN, WAITS_FOR_ROOM,
+};
 use crate::event::{Reason, UpdateRequested};
 use crate::ports::{Clock, EventLog};
 use crate::store::status::StatusReader;
@@ -229,7 +231,12 @@ async fn rejected(
         // A log needs the code. At a terminal, a second id would be taken for the other update's.
         return if std::io::stderr().is_terminal() { busy } else { busy.during(CLUSTER_BUSY).during(context) };
     }
-    refusal(reasons, request).during(context)
+    let failure = refusal(reasons, request).during(context);
+    // This program has just written the request, so only an earlier version is unable to read it.
+    if reasons.iter().any(|reason| reason.code == BAD_REQUEST) {
+        return failure.with_remedy("the worker is probably older than this program, so upgrade it first");
+    }
+    failure
 }
 
 /// The error for a request that was not stored.

@@ -19,20 +19,26 @@ fn init_restores_what_a_soft_delete_has_hidden_and_reports_only_what_it_reads_ba
     let fixture = configured();
     shell(&fixture, INIT, 0, &["can now control"]);
 
-    for (streams, init) in [(&[RECORD][..], INIT), (&[CHECKPOINT], INIT), (&[RECORD, CHECKPOINT], ADMINS_INIT)] {
+    // The streams that are deleted, what `doctor` finds, and the repair with its result.
+    for (streams, finding, init, result) in [
+        (&[RECORD][..], "not restricted", INIT, "can now control"),
+        (&[CHECKPOINT], "has no lock", INIT, "already restricted"),
+        (&[RECORD, CHECKPOINT], "not restricted", ADMINS_INIT, "can now control"),
+    ] {
         for stream in streams {
             fixture.write_stream(stream, Write::Delete);
         }
-        shell(&fixture, DOCTOR, exit::ERROR, &["not restricted"]);
-        shell(&fixture, init, 0, &["can now control"]);
+        shell(&fixture, DOCTOR, exit::ERROR, &[finding]);
+        shell(&fixture, init, 0, &[result]);
         shell(&fixture, DOCTOR, 0, &["restricted to operators"]);
     }
     assert_closed_to_app(&fixture, &[RECORD.into(), CHECKPOINT.into()]);
 
-    // A booking is lost with the checkpoint.
+    // A booking outlasts the checkpoint.
     let booking = shell(&fixture, "esdb-rollout start --strategy restart --not-before 2099-01-03T02:00:00Z", 0, &[]);
     fixture.write_stream(CHECKPOINT, Write::Delete);
-    shell(&fixture, INIT, 0, &[&first_line(&booking), "Workers ignore these requests"]);
+    shell(&fixture, INIT, 0, &["already initialised"]);
+    shell(&fixture, "esdb-rollout list", 0, &[&first_line(&booking), "scheduled"]);
 
     // This hides the next record too.
     append(&fixture, &format!("$${RECORD}"), "$metadata", &json!({ "$tb": 1000 }));

@@ -67,7 +67,7 @@ fn a_yes_for_an_update_that_has_been_superseded_names_its_successor() {
     // The question of `approve`, about its successor.
     wait_until("the gate", 120, || !terminal.events("ApprovalAwaited").is_empty());
     terminal.runs("approve").asks("Approve?");
-    supersede_and_confirm(&mut terminal, &["--not-before", "2099-01-03T02:00:00Z"]);
+    supersede_and_confirm(&mut terminal, &["--window", "0 0 29 2 */1h/UTC"]);
 }
 
 #[test]

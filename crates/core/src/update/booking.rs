@@ -95,7 +95,8 @@ impl<'a> Booking<'a> {
             let found = format!("the start time {start:.0} had passed when the request was made");
             let today = self.order.created.strftime("%Y-%m-%d");
             let remedy = format!("correct --not-before (`notBefore`), or omit it to start now; today is {today} (UTC)");
-            return Some(Reason::of(Code::START_MISSED, found, "", remedy));
+            let wanted = "a start time that has passed by no more than --start-within, or 15 minutes without it";
+            return Some(Reason::of(Code::START_MISSED, found, wanted, remedy));
         }
         if !self.is_missed(now) {
             return None;
@@ -107,6 +108,16 @@ impl<'a> Booking<'a> {
             format!("a start by {:.0}", self.deadline),
             format!("if the change is still needed: `{}`", self.request.comparable().apply_command()),
         ))
+    }
+
+    /// The command that books the same change again. A start time that has passed would be refused, so it only waits.
+    pub fn command(&self, now: Timestamp) -> String {
+        let mut request = self.request.clone();
+        if !request.starts_after(now) {
+            request.not_before = None;
+            request.spec.start_within_seconds.get_or_insert(DEFAULT_LIMIT.as_secs_f64());
+        }
+        request.booking_command()
     }
 
     /// The order in which standing workers admit the due bookings of a cluster.

@@ -38,7 +38,7 @@ use crate::plan::ResolvedSpec;
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::queue::Queue;
 use crate::tracked::Tracked;
-use crate::update::admission::{Candidate, Cause, Snapshot, Time, Verdict};
+use crate::update::admission::{Candidate, Cause, Time, Verdict};
 use crate::views::trouble::{LaterUpdates, LiveObservations, Standing, UpdateStatus};
 use crate::views::why::Why;
 
@@ -369,9 +369,9 @@ impl StatusReader {
         let Some(candidate) = candidate else { return Ok(None) };
 
         let candidate = candidate.validated(&ResolvedSpec::from(tracked.history.update().spec().clone()), &[]);
-        let streams = Streams::read(&candidate, Purpose::Repeated, log, clock).await?;
-        let snapshot = Snapshot { takes_turns: running.is_some(), ..streams.snapshot() };
-        let verdict = candidate.decide(&snapshot);
+        let purpose = Purpose { is_first: false, takes_turns: running.is_some() };
+        let streams = Streams::read(&candidate, purpose, log, clock).await?;
+        let verdict = candidate.decide(&streams.snapshot());
         if let Some((why, predecessor)) = admission_wait::predecessor(&candidate, &verdict, &streams) {
             self.predecessor = Some(predecessor);
             return Ok(Some(why));

@@ -17,13 +17,12 @@ use crate::domain::reason::{self, Code};
 use crate::event::{Admission, AdmissionEvent, CancelRequested, Reason};
 use crate::plan::ResolvedSpec;
 use crate::ports::Expected;
-use crate::scope::Scope;
 use crate::store::admission::{Purpose, Streams};
 use crate::store::protection::Protection;
 use crate::store::requests::is_trusted;
 use crate::survey::first_gossip;
 use crate::update::Update;
-use crate::update::admission::{Cancellation, Candidate, Cause, Snapshot, Verdict};
+use crate::update::admission::{Cancellation, Candidate, Cause, Verdict};
 use crate::{ClusterHandle, Shared, Worker, lasting_refusals, resolve_spec};
 
 /// The longest sleep of a booking, because the wall clock may be set, or the machine may sleep, meanwhile.
@@ -102,127 +101,120 @@ impl PendingRequest {
     }
 
     async fn step(&mut self, served: Served<'_>, grace_period: &mut GracePeriod) -> Result<Step, StoreFailure> {
-        let Served { worker, handle, folded, candidate, .. } = served;
-        let cluster = &candidate.request.cluster;
-        let revision = folded.state().last_revision();
-        match (candidate.verdict_of_the_time(), self.wait) {
-            (Some(Verdict::Reject(reasons)), _) => return Ok(Step::Reject(reasons)),
-            (Some(Verdict::Wait(cause)), _) => return Ok(Step::Continue(waiting(cause, candidate))),
-            (_, Some((cause, at))) if at == revision && (cause == Cause::Queue || candidate.starts_later()) => {
-                return Ok(Step::Continue(waiting(cause, candidate)));
-            }
-            _ => {}
+        let Served { worker, folded, candidate, .. } = served;
+        match candidate.verdict_of_the_time() {
+            Some(Verdict::Reject(reasons)) => return Ok(Step::Reject(reasons)),
+            Some(Verdict::Wait(cause)) => return Ok(waiting(cause, candidate)),
+            Some(Verdict::Admit) | None => {}
+        }
+        if let Some((cause, revision)) = self.wait
+            && revision == folded.state().last_revision()
+            && (cause == Cause::Queue || candidate.starts_later())
+        {
+            return Ok(waiting(cause, candidate));
         }
 
-        let needs_inspection = candidate.is_new() && !self.is_inspected;
+        let is_first = candidate.is_new() && !self.is_inspected;
         let inspection = self.shared.inspection.clone();
-        let _turn = if needs_inspection && candidate.starts_later() {
-            let Ok(turn) = timeout(ADMISSION_POLL_INTERVAL, inspection.lock()).await else {
-                return Ok(Step::Continue(Progress::Again));
-            };
-            Some(turn)
-        } else {
-            None
-        };
+        let mut _permit = None;
+        if is_first && candidate.starts_later() {
+            // The time limit keeps the request responsive to a cancellation.
+            let Ok(permit) = timeout(ADMISSION_POLL_INTERVAL, inspection.lock()).await else { return Ok(Step::AGAIN) };
+            _permit = Some(permit);
+        }
 
         let assumes_users = worker.log.assumes_users();
-        let purpose = if needs_inspection { Purpose::First } else { Purpose::Repeated };
+        let purpose = Purpose { is_first, takes_turns: self.shared.scope.is_standing() };
         let (streams, protection) = futures::join!(
             Streams::read(candidate, purpose, &*worker.log, &*worker.clock),
-            Protection::read(&*worker.log, cluster)
+            Protection::read(&*worker.log, &candidate.request.cluster)
         );
         let streams = streams?;
-        let is_standing = matches!(self.shared.scope, Scope::Clusters(_));
-        let verdict = candidate.decide(&Snapshot { takes_turns: is_standing, ..streams.snapshot() });
+        let verdict = candidate.decide(&streams.snapshot());
 
-        // An operator may still restrict the event store before an older booking is due.
-        let is_decided = match verdict {
-            Verdict::Wait(Cause::Queue) => true,
-            Verdict::Wait(Cause::StartTime(_)) => !candidate.is_new(),
-            _ => false,
+        let needs_access_check = match verdict {
+            // The check may restrict the cluster, which an admitted update must not do.
+            Verdict::Wait(Cause::Queue) => false,
+            // An operator may still restrict the event store before an older booking is due.
+            Verdict::Wait(Cause::StartTime(_)) => candidate.is_new(),
+            _ => true,
         };
-        if !is_decided {
-            // This may restrict the cluster, which an admitted update must not do.
-            if !matches!(protection, Ok(Protection::Restricted(_)))
-                && let Some(reason) = refusal(worker, cluster, handle).await?
-            {
-                return Ok(self.in_an_open_store(reason, cluster, assumes_users));
+        if needs_access_check {
+            let is_restricted = matches!(protection, Ok(Protection::Restricted(_)));
+            if !is_restricted && let Some(step) = in_an_open_store(served, assumes_users).await? {
+                return Ok(step);
             }
-            if !is_standing && !is_trusted(&*worker.log, self.update).await? {
-                // Its requester may be about to list it, or the read was a former leader's.
-                if grace_period.is_running(worker.clock.now()) {
-                    return Err(StoreFailure::Transient("the request is not listed".into()));
-                }
+            if !self.is_listed(worker, grace_period).await? {
                 return Ok(Step::Reject(vec![not_listed()]));
             }
         }
 
-        let cause = match verdict {
-            Verdict::Reject(reasons) => return Ok(Step::Reject(reasons)),
-            Verdict::Admit => {
-                let event = AdmissionEvent::UpdateAdmitted(Admission { update: self.update });
-                let last = streams.admissions.last;
-                let event = encode_admission(cluster, &event, last, &worker.writer, worker.clock.wall())?;
-                worker.log.append(&cluster.admission_stream(), Expected::after(last), vec![event]).await?;
-                self.shared.admission_signal.notify_one();
-                return Ok(Step::Continue(Progress::Again));
-            }
-            Verdict::Wait(cause) => cause,
-        };
-        self.wait_for(cause, served, needs_inspection).await
+        match verdict {
+            Verdict::Reject(reasons) => Ok(Step::Reject(reasons)),
+            Verdict::Admit => self.admit(served, streams.admissions.last).await,
+            Verdict::Wait(cause) => self.wait_for(cause, served, is_first).await,
+        }
     }
 
-    async fn wait_for(
-        &mut self,
-        cause: Cause,
-        served: Served<'_>,
-        needs_inspection: bool,
-    ) -> Result<Step, StoreFailure> {
+    /// A standing worker has found the request in the index.
+    async fn is_listed(&self, worker: &Worker, grace_period: &mut GracePeriod) -> Result<bool, StoreFailure> {
+        if self.shared.scope.is_standing() || is_trusted(&*worker.log, self.update).await? {
+            return Ok(true);
+        }
+
+        // Its requester may be about to list it, or the read was a former leader's.
+        if grace_period.is_running(worker.clock.now()) {
+            return Err(StoreFailure::Transient("the request is not listed".into()));
+        }
+        Ok(false)
+    }
+
+    /// `last` is the revision of the admission stream on which the verdict is based.
+    async fn admit(&self, served: Served<'_>, last: Option<Revision>) -> Result<Step, StoreFailure> {
+        let Served { worker, candidate, .. } = served;
+        let cluster = &candidate.request.cluster;
+        let event = AdmissionEvent::UpdateAdmitted(Admission { update: self.update });
+        let event = encode_admission(cluster, &event, last, &worker.writer, worker.clock.wall())?;
+        worker.log.append(&cluster.admission_stream(), Expected::after(last), vec![event]).await?;
+        self.shared.admission_signal.notify_one();
+        Ok(Step::AGAIN)
+    }
+
+    async fn wait_for(&mut self, cause: Cause, served: Served<'_>, is_first: bool) -> Result<Step, StoreFailure> {
         let Served { worker, handle, folded, candidate, .. } = served;
 
         // The plan would find a mistake too late: after a cancellation, or when the booking is due.
-        let is_planned_next = matches!(cause, Cause::Queue | Cause::Release(_) | Cause::Superseded(_));
         let is_cancellation = matches!(cause, Cause::Cancellation(_));
-        if (is_cancellation || (needs_inspection && !is_planned_next))
+        let needs_inspection = is_first && !matches!(cause, Cause::Queue | Cause::Release(_) | Cause::Superseded(_));
+        if (is_cancellation || needs_inspection)
             && let Some(reason) = wrong_cluster(handle, folded).await
         {
             return Ok(Step::Reject(vec![reason]));
         }
-        if needs_inspection && !is_planned_next {
+        if needs_inspection {
             let mistakes = mistakes(served).await;
             if !mistakes.is_empty() {
                 return Ok(Step::Reject(mistakes));
             }
             self.is_inspected = true;
-            // The other streams may have changed meanwhile, and a cancellation cannot be taken back.
+            // The request may have been withdrawn meanwhile.
             if is_cancellation {
-                return Ok(Step::Continue(Progress::Again));
+                return Ok(Step::AGAIN);
             }
         }
 
+        if cause == Cause::Queue {
+            self.shared.admission_signal.notify_one();
+        }
+        if matches!(cause, Cause::Queue | Cause::StartTime(_)) {
+            self.wait = Some((cause, folded.state().last_revision()));
+        }
         match cause {
             Cause::Release(ended) => _ = release(worker, ended, &candidate.request.cluster).await?,
             Cause::Cancellation(cancellation) => self.cancel(cancellation, served).await?,
-            Cause::Queue | Cause::StartTime(_) => {
-                self.wait = Some((cause, folded.state().last_revision()));
-                if cause == Cause::Queue {
-                    self.shared.admission_signal.notify_one();
-                }
-                return Ok(Step::Continue(waiting(cause, candidate)));
-            }
-            _ => return Ok(Step::Continue(waiting(cause, candidate))),
+            _ => return Ok(waiting(cause, candidate)),
         }
-        Ok(Step::Continue(Progress::Again))
-    }
-
-    fn in_an_open_store(&self, reason: Reason, cluster: &ClusterName, assumes_users: bool) -> Step {
-        let update = self.update;
-        if assumes_users {
-            tracing::info!(%update, %cluster, "the request waits until GET /info shows whether the event store has users");
-            return Step::Continue(Progress::Waits(ADMISSION_POLL_INTERVAL));
-        }
-        tracing::warn!(%update, %cluster, "rejecting a request, because {}", reason.found);
-        Step::Reject(vec![reason])
+        Ok(Step::AGAIN)
     }
 
     /// Cancels the update that the request supersedes, in the requester's name.
@@ -232,7 +224,12 @@ impl PendingRequest {
         Served { worker, folded, candidate, .. }: Served<'_>,
     ) -> Result<(), StoreFailure> {
         let request = candidate.request;
-        let command = CancelRequested { superseded_by, by: request.by.clone(), why: request.why.clone() };
+        let mut why = request.why.clone();
+        if superseded_by.is_none() {
+            let reason = why.map(|why| format!(": {why}")).unwrap_or_default();
+            why = Some(format!("replaced by the booking {}{reason}", self.update));
+        }
+        let command = CancelRequested { superseded_by, by: request.by.clone(), why };
         let cause = folded.state().last.map(|(_, id)| id);
         let stored_request = worker.log.read(&self.update.stream(), Revision(0), 1).await?;
         let requester = stored_request.first().and_then(|stored| read_origin(&stored.metadata));
@@ -248,20 +245,37 @@ enum Step {
     Reject(Vec<Reason>),
 }
 
+impl Step {
+    const AGAIN: Self = Self::Continue(Progress::Again);
+}
+
+/// The step if others than operators can control the cluster's updates. A first write restricts it instead.
+async fn in_an_open_store(served: Served<'_>, assumes_users: bool) -> Result<Option<Step>, StoreFailure> {
+    let update = served.candidate.id;
+    let cluster = &served.candidate.request.cluster;
+    let Some(reason) = refusal(served.worker, cluster, served.handle).await? else { return Ok(None) };
+    if assumes_users {
+        tracing::info!(%update, %cluster, "the request waits until GET /info shows whether the event store has users");
+        return Ok(Some(Step::Continue(Progress::Waits(ADMISSION_POLL_INTERVAL))));
+    }
+    tracing::warn!(%update, %cluster, "rejecting a request, because {}", reason.found);
+    Ok(Some(Step::Reject(vec![reason])))
+}
+
 /// The wait for a cause, until that or a booking's limit must be checked again.
-fn waiting(cause: Cause, candidate: &Candidate<'_>) -> Progress {
+fn waiting(cause: Cause, candidate: &Candidate<'_>) -> Step {
     let until = |time: jiff::Timestamp| {
         let time_left = Duration::try_from(time.duration_since(candidate.now())).unwrap_or_default();
         LONGEST_SLEEP.min(time_left + Duration::from_millis(1))
     };
     let until_the_limit = candidate.booking().map_or(Duration::MAX, |booking| until(booking.deadline));
-    match cause {
+    Step::Continue(match cause {
         Cause::Clock => Progress::Waits(LONGEST_SLEEP),
         Cause::StartTime(start) => Progress::Waits(until(start)),
         Cause::Queue => Progress::HoldsCluster(until_the_limit),
         Cause::Superseded(_) => Progress::HoldsCluster(until_the_limit.min(ADMISSION_POLL_INTERVAL)),
         _ => Progress::Waits(until_the_limit.min(ADMISSION_POLL_INTERVAL)),
-    }
+    })
 }
 
 /// A type or node in the request that its cluster cannot have. There are none if the cluster cannot be observed.

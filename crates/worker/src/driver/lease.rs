@@ -20,7 +20,6 @@ use crate::heartbeat::beat_of;
 use crate::lease::{Silence, expires_early};
 use crate::lifecycle::state::{Holder, State};
 use crate::ports::{ReadError, StoredEvent};
-use crate::scope::Scope;
 use crate::store::heartbeats::heartbeat_of;
 use crate::store::queue::WhyQueued;
 use crate::update::admission::{Candidate, Verdict};
@@ -179,7 +178,7 @@ impl Driver {
             self.lease.read_at = None;
             return NextIteration::Again;
         }
-        let is_standing = matches!(self.shared.scope, Scope::Clusters(_));
+        let is_standing = self.shared.scope.is_standing();
         let is_stopped = matches!(self.ownership.owner(), Owner::AnotherCluster(other) if other.is_stopped);
         if is_standing && is_stopped {
             return self.acquire_lease(reason).await;

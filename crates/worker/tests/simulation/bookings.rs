@@ -174,8 +174,8 @@ pub fn book_with_accidents(s: &mut Scenario) {
     let supersedes = |number, target| BookingAct::Supersedes { number, target, starts_in: seconds(100) };
     s.acts.extend([(seconds(1), Act::Booking(books)), (seconds(3), Act::Booking(BookingAct::Repeats(0)))]);
     s.cued.extend([
-        (Cue::SecondNode, seconds(0), Act::Booking(supersedes(1, MISTYPED))),
-        (Cue::SecondNode, seconds(2), Act::Booking(supersedes(2, TARGET))),
+        (Cue::SecondNode, seconds(0), Act::Booking(supersedes(8, MISTYPED))),
+        (Cue::SecondNode, seconds(2), Act::Booking(supersedes(9, TARGET))),
         (Cue::SecondNode, seconds(20), Act::AdminDeletes(CHECKPOINT)),
     ]);
     s.steered = true;

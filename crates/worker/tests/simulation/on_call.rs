@@ -263,6 +263,7 @@ impl OnCall {
         let serving: Vec<_> = account.progress.nodes.iter().map(|node| &node.name).filter(is_serving).collect();
 
         let mut data = self.request.clone();
+        data.as_object_mut()?.remove("notBefore");
         let can_enlarge = data.get("targetInstanceType").is_some() && data.get("fallbackTypes").is_none();
         match self.random.below(4) {
             0 | 1 if can_undo => {

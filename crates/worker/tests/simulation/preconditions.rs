@@ -43,7 +43,7 @@ pub fn add(s: &mut Scenario, hazard: Hazard, lasts: Duration) {
 /// then must a wrong clock block the next node.
 pub fn add_clock_jump(s: &mut Scenario, lasts: Duration) {
     if s.request.get("notBefore").is_none() {
-        s.request["notBefore"] = json!("2025-01-01T00:00:00Z");
+        s.request["notBefore"] = json!("2026-01-01T00:00:00Z");
     }
     s.cued.push((Cue::SecondNode, Duration::ZERO, Act::ClockSteps(-7200)));
     s.cued.push((Cue::SecondNode, lasts, Act::ClockSteps(7200)));

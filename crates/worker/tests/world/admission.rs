@@ -161,7 +161,9 @@ async fn the_age_of_a_request_does_not_depend_on_its_requesters_clock() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_new_request_with_a_mistake_is_rejected_before_it_waits_or_cancels_an_update() {
     let rig = initialised().await;
-    let old = appended(&rig, request(1, json!({ "notBefore": LATER, "targetInstanceType": "m6i.hug" }))).await;
+    let either_day = json!({ "cron": "0 2 8-14 * SAT", "minutes": 60, "timeZone": "UTC" });
+    let mistakes = json!({ "notBefore": LATER, "targetInstanceType": "m6i.hug", "window": either_day });
+    let old = appended(&rig, request(1, mistakes)).await;
     sleep(11 * MINUTE).await;
     let _worker = rig.spawn(0);
     let active = appended(&rig, request(2, json!({ "nodes": null, "gates": ["afterFirst"] }))).await;
@@ -186,6 +188,10 @@ async fn a_new_request_with_a_mistake_is_rejected_before_it_waits_or_cancels_an_
     sleep(Duration::from_secs(4)).await;
     let ends = [first.read().await, second.read().await].map(|twin| twin.lines().contains("alreadyBooked"));
     assert_eq!(ends.iter().filter(|is_rejected| **is_rejected).count(), 1);
+
+    // What a repeat supersedes does not matter.
+    let repeat = appended(&rig, request(22, json!({ "notBefore": LATER, "supersedes": active.update }))).await;
+    assert_eq!(rejection(&repeat, Duration::from_secs(4)).await, "alreadyBooked");
 
     // The cluster may have changed since an older request, and may change again before that is due.
     assert_eq!(old.read().await.recorded().len(), 1);

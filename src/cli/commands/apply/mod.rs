@@ -203,6 +203,7 @@ impl Apply<'_> {
                 if submission.request.is_booking()
                     && let Some(booked) = self.abandoned_request(&submission.request).await?
                 {
+                    note_other_conditions(&booked, &submission.request);
                     return self.resume(booked).await;
                 }
                 let answer = self.plan_and_confirm(&submission).await?;
@@ -530,6 +531,17 @@ impl Apply<'_> {
                 Ok(())
             }
         }
+    }
+}
+
+/// An equal request may have other conditions, and only those of the stored one apply.
+fn note_other_conditions(booked: &Tracked, request: &UpdateRequested) {
+    if *booked.history.update().spec() != request.spec {
+        note(&format!(
+            "warning: the booking keeps its own --only-from and --start-within, which differ from this command's; to \
+             replace it instead, add --supersede {}",
+            booked.update
+        ));
     }
 }
 

@@ -58,17 +58,23 @@ impl Candidate<'_> {
         Some(Reason::of(
             Code::ALREADY_BOOKED,
             format!("this change is already {stage}, as update {id}"),
-            "",
+            "one request for each change",
             format!("check it: `esdb-rollout status {id}`; to request it anew, first run: `esdb-rollout cancel {id}`"),
         ))
     }
 
-    /// Whether `other` is an earlier, equal request that will still run.
+    /// Whether `other` is an earlier request for the same change, which will still run.
     fn repeats(&self, other: RecentUpdate<'_>) -> bool {
         let state = other.state();
         let is_missed = Booking::of(state).is_some_and(|booking| booking.is_missed(self.time.now));
         let will_run = state.end.is_none() && state.cancelled.is_none() && !is_missed;
-        will_run && state.request_order < self.order && other.update.is_requested_as(self.request)
+        // Superseding an equal booking changes its conditions.
+        if !will_run || state.request_order >= self.order || self.request.supersedes == Some(other.id) {
+            return false;
+        }
+
+        let supersedes = state.request.as_ref().and_then(|request| request.supersedes);
+        other.update.is_requested_as(&UpdateRequested { supersedes, ..self.request.clone() })
     }
 }
 

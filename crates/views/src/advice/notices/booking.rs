@@ -19,7 +19,7 @@ pub fn notice(progress: &Progress, booking: Booking<'_>, outlook: &Outlook, now:
     let warning = |code, what: &str| Notice::new(Severity::Warning, code, None, format!("the booked {subject} {what}"));
 
     let cancel = format!("esdb-rollout cancel {id}");
-    let book_again = format!("{cancel} && {}", booking.request.booking_command());
+    let book_again = format!("{cancel} && {}", booking.command(now));
     let thaw = format!("esdb-rollout thaw --cluster {}", quoted(booking.request.cluster.as_str()));
     match outlook {
         Outlook::Waits(Cause::StartTime(_)) => {

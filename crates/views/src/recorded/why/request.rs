@@ -65,7 +65,7 @@ pub fn scheduled(start: jiff::Timestamp) -> Why {
 
 /// The time since the request.
 fn waited(state: &State, now: jiff::Timestamp) -> String {
-    short_seconds(seconds_between(state.request_order.created, now))
+    short_seconds(state.requested_at.map_or(0.0, |at| seconds_between(at, now)))
 }
 
 pub(super) fn status_remedy(other: UpdateId) -> String {

@@ -178,7 +178,9 @@ impl PlanView {
         now: Timestamp,
     ) -> Self {
         let mut found = found.clone();
-        found.checks.extend(schedule::past_start(request, now));
+        if refused.iter().all(|refusal| refusal.code != Code::START_MISSED.as_str()) {
+            found.checks.extend(schedule::past_start(request, now));
+        }
 
         let mut reasons = refused;
         // A change freeze does not block a rollback.

@@ -127,7 +127,7 @@ impl Checker {
 
         // The request was stored before the checker saw it.
         let earliest_deadline = start_time(request).unwrap_or(START).max(START) + limit;
-        let latest_deadline = earliest_deadline.max(START + request.at + limit);
+        let latest_deadline = start_time(request).unwrap_or(START + request.at) + limit;
 
         let is_missed = is_rejection(entry, "startMissed");
         if is_missed && (wall + TOLERANCE < earliest_deadline || has_event(earlier, "WorkerAssigned")) {

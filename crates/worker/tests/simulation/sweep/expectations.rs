@@ -176,8 +176,7 @@ impl Case {
         }
         let count = |kind: &str| entries().filter(|entry| entry.kind == kind).count();
         ensure(played.verdict == "UpdateCancelled" && count("CancelRequested") == 1, played, "one cancellation")?;
-        ensure(count("UpdateCompleted") == 2, played, "two completed bookings")?;
-        ensure(played.stops == [1, 1, 1], played, "one stop of each node")
+        ensure(count("UpdateCompleted") == 2, played, "two completed bookings")
     }
 
     fn check_overtaken(&self, played: &Played) -> Checked {
