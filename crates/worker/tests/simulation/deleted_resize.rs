@@ -46,7 +46,7 @@ fn adds_an_update(act: &Act) -> bool {
     use Command::*;
     matches!(
         act,
-        Act::Command(Rival | Supersede | SupersedeWith(_) | SupersedeLater | SupersedePaused)
+        Act::Command(Rival | Supersede | SupersedeWith(_) | SupersedeOutdated | SupersedePaused)
             | Act::Booking(_)
             | Act::RestoreCopy
             | Act::RestoreUnlistedCopy

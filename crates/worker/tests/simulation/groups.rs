@@ -43,7 +43,7 @@ pub enum Incident {
     Superseded,
     /// The event store hangs, and the group is then resumed from outside.
     LiftedWithoutStore,
-    /// The update is superseded by a scheduled one, which is superseded before its plan.
+    /// The update is superseded by one that is rejected without a plan, and then by another.
     SupersededTwice,
     /// The group is resumed from outside while the successor that has adopted it is paused.
     LiftedAfterAdoption,
@@ -66,7 +66,7 @@ impl Incident {
         match self {
             Self::Superseded => s.cued.extend(superseded(Command::Supersede)),
             Self::SupersededTwice => {
-                s.cued.extend(superseded(Command::SupersedeLater));
+                s.cued.extend(superseded(Command::SupersedeOutdated));
                 s.cued.push((Cue::Superseded, Duration::from_secs(10) + after, Act::Command(Command::Supersede)));
             }
             Self::LiftedAfterAdoption => {

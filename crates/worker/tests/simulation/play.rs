@@ -1059,7 +1059,7 @@ impl Play {
             Command::Garbage => self.command(update, "PauseRequested", json!("text")),
             Command::SecondRequest => self.command(update, "UpdateRequested", self.scenario.request.clone()),
             Command::Rival => self.command(RIVAL_UPDATE, "UpdateRequested", self.scenario.request.clone()),
-            Command::Supersede | Command::SupersedeWith(_) | Command::SupersedeLater | Command::SupersedePaused => {
+            Command::Supersede | Command::SupersedeWith(_) | Command::SupersedeOutdated | Command::SupersedePaused => {
                 self.supersede(command)
             }
             Command::SupersedeForTheCopy => {
@@ -1079,9 +1079,8 @@ impl Play {
         if let Command::SupersedeWith(target) = command {
             request["targetInstanceType"] = json!(target);
         }
-        if command == Command::SupersedeLater {
-            let start: jiff::Timestamp = "2026-01-01T00:02:00Z".parse().unwrap();
-            request["notBefore"] = json!(start + self.shared.cluster.with(|w| w.now()));
+        if command == Command::SupersedeOutdated {
+            request["planDigest"] = json!("0".repeat(16));
         }
         request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(self.update));
 

@@ -183,8 +183,8 @@ pub enum Command {
     Supersede,
     /// The same with another target type.
     SupersedeWith(&'static str),
-    /// The same, to start in two minutes.
-    SupersedeLater,
+    /// The same, with the digest of another plan, so that it is rejected once it has taken over.
+    SupersedeOutdated,
     /// The same, paused from the start.
     SupersedePaused,
     /// The same from the operator of another cluster that has this one's name.

@@ -51,7 +51,7 @@ pub fn draw(s: &mut Scenario) {
     let is_resize = operation_of(s.request["strategy"].as_str()) == "Ec2InstanceTypeUpdate";
     let requests_another = |act: &Act| {
         use Command::*;
-        matches!(act, Act::Command(Rival | Supersede | SupersedeWith(_) | SupersedeLater | SupersedePaused))
+        matches!(act, Act::Command(Rival | Supersede | SupersedeWith(_) | SupersedeOutdated | SupersedePaused))
     };
     let has_another = s.acts.iter().any(|(_, act)| requests_another(act));
     if !is_drawn || !is_resize || has_another || s.applies > 0 || s.on_call_after.is_some() {

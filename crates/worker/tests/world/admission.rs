@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, UPDATE_PREFIX, UpdateId};
+use esdb_rollout_core::domain::ids::{CHECKPOINT_STREAM, UPDATE_PREFIX, UpdateId, WORKER_PREFIX};
 use esdb_rollout_core::event::PauseRequested;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
@@ -14,6 +14,8 @@ use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::Write;
 use esdb_rollout_store::checkpoint::{self, Checkpoint};
 use esdb_rollout_store::requests::submit;
+use esdb_rollout_store::status::StatusReader;
+use esdb_rollout_store::tracked::Tracked;
 use esdb_rollout_worker::{StartPoint, Stop, Worker};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -259,4 +261,31 @@ async fn a_request_for_a_cluster_that_nobody_serves_is_soon_read_rarely() {
     sleep(5 * MINUTE).await;
     // Each minute, the worker looks for a request under the offered ID.
     assert!(reads.0.load(Ordering::Relaxed) <= 12, "{}", reads.0.load(Ordering::Relaxed));
+}
+
+struct DeniesHeartbeats;
+
+#[async_trait]
+impl Tap for DeniesHeartbeats {
+    fn denies(&self, _: Kind, stream: &str) -> bool {
+        stream.starts_with(WORKER_PREFIX)
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_advice_on_a_booking_claims_no_missing_worker_and_repeats_no_past_time() {
+    let rig = initialised().await;
+    let _worker = rig.spawn(0);
+    let booking = listed(&rig, 1, json!({ "notBefore": LATER })).await;
+    sleep(MINUTE).await;
+
+    let tracked = Tracked::read(&*rig.log, &*rig.clock, booking.update).await.unwrap();
+    let mut reader = StatusReader::default();
+    reader.read(&tracked, &*tapped(&rig, Arc::new(DeniesHeartbeats)).log, &*rig.clock).await.unwrap();
+    assert_eq!(reader.heard.held_back, None);
+
+    let now = rig.clock.wall();
+    let [before, after] = [now, now + 60 * MINUTE].map(|at| tracked.booking().unwrap().command(at));
+    assert!(before.ends_with(&format!("--not-before {LATER}")), "{before}");
+    assert!(after.contains("--start-within") && !after.contains("--not-before"), "{after}");
 }

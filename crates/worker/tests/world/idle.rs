@@ -180,7 +180,7 @@ async fn the_checkpoint_advances_rarely_for_unrelated_events_and_never_for_heart
     let rig = Rig::new(WorldConfig { load_bytes_per_second: 0, ..quick_world(55) });
     let (_counted, _stop) = spawn_counted(&rig, 1, Limits::default());
     tokio::time::sleep(Duration::from_secs(3 * 3600)).await;
-    assert_eq!(checkpoints(&rig), [0, 0], "the first checkpoint is followed only by the worker's name");
+    assert_eq!(checkpoints(&rig), [0], "the only checkpoint adds the worker's name to the mark");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

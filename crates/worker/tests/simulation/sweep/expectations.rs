@@ -175,8 +175,8 @@ impl Case {
             ensure(reasons.any(|reason| reason["code"] == code), played, &format!("a rejection with {code}"))?;
         }
         let count = |kind: &str| entries().filter(|entry| entry.kind == kind).count();
-        ensure(played.verdict == "UpdateCancelled" && count("CancelRequested") == 1, played, "one cancellation")?;
-        ensure(count("UpdateCompleted") == 2, played, "two completed bookings")
+        ensure(count("CancelRequested") == 1 && count("UpdateSuperseded") == 0, played, "one plain cancellation")?;
+        ensure(count("UpdateCompleted") == 2 && played.verdict != "UpdateCompleted", played, "two completed bookings")
     }
 
     fn check_overtaken(&self, played: &Played) -> Checked {

@@ -384,12 +384,11 @@ async fn a_later_successor_tells_a_dropped_voter_from_a_configured_replica() {
 
     old.until("ApprovalAwaited", 1).await;
     fail(&rig, World::shutdown, &[FOLLOWER, REPLICA], DROPPED).await;
-    let scheduled =
-        submit(&old, resize(), json!({ "supersedes": old.update, "notBefore": "2026-01-03T00:00:00Z" })).await;
+    let rejected = submit(&old, resize(), json!({ "supersedes": old.update, "planDigest": "0".repeat(16) })).await;
     assert_eq!(old.until_end(LIMIT).await.status()["notRunning"], json!(["esdb-2", "esdb-4"]));
 
-    scheduled.until("WorkerAssigned", 1).await;
-    let update = submit(&scheduled, resize(), json!({ "supersedes": scheduled.update })).await;
+    rejected.until("UpdateRejected", 1).await;
+    let update = submit(&rejected, resize(), json!({})).await;
     let stream = approve_and_end(&update).await;
     assert_eq!(stream.verdict(), "completed", "{stream}");
     assert!(rig.world.with(|w| w.live(FOLLOWER)), "{stream}");
