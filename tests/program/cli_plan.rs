@@ -3,12 +3,10 @@
 use std::collections::BTreeSet;
 
 use esdb_rollout::domain::inspection::ScheduledEvent;
-use esdb_rollout::sim::model::{ProposedEvent, Write};
-use serde_json::{Value, json};
-use uuid::Uuid;
+use serde_json::Value;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, exit, wait_for, wait_until};
+use crate::fixture::{FILE, Fixture, exit, wait_for};
 use crate::support::{VERSION, config};
 
 /// A cluster and its worker, because a plan is ready only while a worker is running.
