@@ -174,7 +174,7 @@ impl Checker {
     }
 
     /// Checks an event against the true outages.
-    pub(super) fn check_outages(&mut self, entry: &Entry) {
+    pub(super) fn check_outages(&mut self, update: uuid::Uuid, entry: &Entry) {
         let n = self.node_of(entry);
         let untrue = match (entry.kind.as_str(), n) {
             ("MemberDown", Some(n)) => self.untrue_of_member_down(n, entry),
@@ -187,7 +187,11 @@ impl Checker {
                 self.outages.misrecorded.clear();
                 None
             }
-            _ if entry.is_end() && entry.kind != "UpdateRejected" => {
+            // A booking can end without a lease holder, during another update's outage.
+            _ if entry.is_end()
+                && entry.kind != "UpdateRejected"
+                && has_event(&self.histories[&update], "WorkerAssigned") =>
+            {
                 // A final event that was sent before the quorum was lost can be stored afterwards.
                 let sent = self.sent_at(entry);
                 let is_owed = self.outages.owes_quorum.take().is_some_and(|since| since <= sent);

@@ -219,7 +219,7 @@ impl Checker {
         self.check_drift(w, update, entry);
         self.check_result(w, update, entry);
         self.check_members(w, entry);
-        self.check_outages(entry);
+        self.check_outages(update, entry);
         self.check_down_members(entry);
         self.check_verdicts(entry);
         self.check_on_call(w, update, entry);
