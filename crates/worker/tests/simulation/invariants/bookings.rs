@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::{Checker, Entry, MINUTE, START, has_event, short};
 use crate::deleted_resize::{DELETED, FOLLOW_UP};
+use crate::scenario::{OLD, TARGET};
 use crate::undo::SECOND_TYPE;
 
 const DEFAULT_LIMIT: SignedDuration = SignedDuration::from_hours(24);
@@ -166,8 +167,8 @@ impl Checker {
         Some(format!("{} repeats {}", short(update), short(*first)))
     }
 
-    /// A booking changes no instance that later requests have left with a type that is neither the one they found nor
-    /// its target.
+    /// A booking shrinks no instance that later requests without a start time have left with another type than they
+    /// found.
     fn overwritten_resize(&self, w: &World, update: Uuid, entry: &Entry) -> Option<String> {
         let request = &self.histories[&update][0];
         if entry.kind != "TypeModificationRequested" || request.data.get("rollbackOf").is_some() {
@@ -175,14 +176,16 @@ impl Checker {
         }
         let n = self.node_of(entry).filter(|n| !self.nodes[*n].type_changed_externally)?;
 
-        let later = Vec::from_iter(self.bookings.requested.iter().skip_while(|other| **other != update).skip(1));
+        let later = self.bookings.requested.iter().skip_while(|other| **other != update).skip(1);
+        let later = Vec::from_iter(later.filter(|other| start_time(&self.histories[other][0]).is_none()));
         let mut changes =
             self.bookings.changes.iter().filter(|change| change.node == n && later.contains(&&change.update));
         let first = changes.clone().next()?;
         let last = changes.next_back()?;
 
-        let is_overwritten =
-            last.to == w.instance_type(n) && last.to != first.from && last.to != request.text("targetInstanceType");
+        let size = |instance_type: &str| [OLD, TARGET, SECOND_TYPE].iter().position(|known| *known == instance_type);
+        let is_shrunk = size(request.text("targetInstanceType")) < size(&last.to);
+        let is_overwritten = last.to == w.instance_type(n) && last.to != first.from && is_shrunk;
         is_overwritten.then(|| format!("{} has {} from the later {}", self.names[n], last.to, short(last.update)))
     }
 
