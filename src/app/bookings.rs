@@ -1,18 +1,13 @@
 //! Says what will become of a cluster's bookings.
 
 use crate::app::Warn;
-use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::UpdateRequested;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::store::freeze::frozen;
-use crate::store::reads::read_recent_admissions;
-use crate::store::summaries::admitted_since;
+use crate::store::calendar::Calendar;
 use crate::store::tracked::Tracked;
-use crate::store::waiting::{self, Search, bookings_among};
-use crate::update::booking::Surroundings;
-use crate::update::follow_up::Recent;
-use crate::views::booking::notice;
+use crate::store::waiting::{self, Search};
+use crate::views::booking::{self, notice};
 use crate::views::notice::Notice;
 
 /// A waiting booking, and what will become of it.
@@ -20,6 +15,8 @@ use crate::views::notice::Notice;
 pub(crate) struct Forecast {
     pub tracked: Tracked,
     pub notice: Notice,
+    /// Whether it will be rejected, unless an operator acts.
+    pub is_void: bool,
 }
 
 /// The forecasts for the bookings among the `requests` of a cluster, in the order of their start. A `planned` request
@@ -31,39 +28,25 @@ pub(crate) async fn forecasts(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Vec<Forecast>, ReadError> {
-    let replaced = planned.and_then(|request| request.supersedes);
-    let is_kept = |tracked: &&Tracked| tracked.is_for(cluster) && Some(tracked.update) != replaced;
-    let bookings = bookings_among(requests.iter().filter(is_kept).cloned().collect());
-    let Some(oldest) = bookings.iter().map(|tracked| tracked.state().request_order).min() else {
+    if !requests.iter().any(|tracked| tracked.is_for(cluster) && tracked.booking().is_some()) {
         return Ok(Vec::new());
-    };
+    }
 
-    let now = clock.wall();
-    let (admitted, admissions, freeze) = tokio::try_join!(
-        admitted_since(log, cluster, oldest),
-        read_recent_admissions(log, cluster, 1),
-        frozen(log, cluster, now)
-    )?;
-    let active = match Admissions::fold(&admissions).active {
-        Some(active) => Some(Tracked::read_unless_refused(log, clock, active).await?),
-        None => None,
+    let calendar = Box::pin(Calendar::among(cluster, requests, planned, log, clock)).await?;
+    let forecast = |(tracked, outlook): (Tracked, _)| {
+        let notice = notice(&tracked.progress(clock), tracked.booking()?, &outlook, clock.wall(), &clock.zone());
+        Some(Forecast { notice, is_void: outlook.is_void(), tracked })
     };
+    Ok(calendar.bookings.into_iter().filter_map(forecast).collect())
+}
 
-    let unfinished = Vec::from_iter(bookings.iter().chain(&active).map(Tracked::as_recent));
-    let surroundings = Surroundings {
-        admitted: &admitted,
-        unfinished: Recent(&unfinished),
-        active: active.as_ref().map(|active| active.update),
-        frozen_until: freeze.map(|freeze| freeze.until),
-        planned,
-        now,
-    };
-    let forecast = |tracked: &Tracked| {
-        let booking = tracked.booking()?;
-        let outlook = booking.outlook(tracked.as_recent(), surroundings);
-        Some(Forecast { notice: notice(&tracked.progress(clock), booking, &outlook, now), tracked: tracked.clone() })
-    };
-    Ok(bookings.iter().filter_map(forecast).collect())
+/// Names a booking, or the active update.
+pub(crate) fn subject(tracked: &Tracked, clock: &dyn Clock) -> String {
+    let progress = tracked.progress(clock);
+    match tracked.booking() {
+        Some(booked) => booking::subject(&progress, booked, clock.wall(), clock.zone()),
+        None => format!("unfinished {} ({})", progress.what(), tracked.update),
+    }
 }
 
 /// The notices of [`forecasts`], for a command that has another purpose.

@@ -144,7 +144,7 @@ mod tests {
         let waiting = Tracked::empty(UpdateId(Uuid::max()));
         let withdraws = replaces.then_some(waiting.update);
         let request = serde_json::from_value(json!({ "cluster": "prod", "supersedes": withdraws })).unwrap();
-        let follow_up = FollowUp { request, withdraws };
+        let follow_up = FollowUp { request, withdraws, retries_planned: false };
         let reasons = vec![Reason { code: code.into(), found: "".into(), wanted: "".into(), remedy: "".into() }];
         let found =
             Assessment { checks: vec![], reasons, missing: vec![], plan: None, steps: vec![], cluster_id: "".into() };

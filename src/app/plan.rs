@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::app::bookings::subject;
 use crate::app::planned_later::may_clear;
 use crate::app::request::Submission;
 use crate::app::sizes;
@@ -46,7 +47,7 @@ pub(crate) async fn plan_follow_up(
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
 ) -> PlanView {
-    let submission = Submission { request: follow_up.request.clone(), waivers: Vec::new() };
+    let submission = Submission::of_follow_up(follow_up, Vec::new());
     let (plan, _) =
         build_plan(&submission, Replacement::CancelFirst, commands, target, log, clock, async { None }).await;
     plan
@@ -62,7 +63,7 @@ pub(crate) async fn build_plan(
     clock: &Arc<dyn Clock>,
     extra_check: impl Future<Output = Option<Reason>>,
 ) -> (PlanView, Vec<sizes::Size>) {
-    let Submission { request, waivers } = submission;
+    let Submission { request, waivers, .. } = submission;
     let PlanTarget { cluster, neighbours } = target;
     let name = &request.cluster;
     let spec = commands.resolve(&request.spec, name);
@@ -107,7 +108,7 @@ pub(crate) async fn build_plan(
     }
 
     let freeze = match freeze {
-        Ok(freeze) => freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told(name, now))),
+        Ok(freeze) => freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told_in(clock.zone(), name, now))),
         Err(error) => {
             if refused.iter().all(|reason| reason.code != reason::STORE_NOT_READ) {
                 refused.push(unreadable_freeze(name, &error));
@@ -122,6 +123,9 @@ pub(crate) async fn build_plan(
     }
     let mut plan = PlanView::new(request, spec, &assessment, refused, commands.hooks(name), freeze, now);
     plan.is_booked = preview.is_booked;
+    plan.set_zone(request, now, clock.zone());
+    let subjects = |updates: &[Tracked]| Vec::from_iter(updates.iter().map(|tracked| subject(tracked, &**clock)));
+    plan.note_other_resizes(&subjects(&preview.preceding), &subjects(&preview.following));
     if let Some(old) = request.supersedes {
         match Box::pin(Tracked::read_if_any(log, &**clock, old)).await {
             Ok(tracked) => plan.note_superseded(&tracked.progress(&**clock), tracked.history.update()),
@@ -211,7 +215,7 @@ mod tests {
 
         let request = UpdateRequested { supersedes: Some(rig.update), ..request("m6i.xlarge") };
         let handle = rig.worker(0).clusters[&request.cluster].clone();
-        let submission = Submission { request, waivers: Vec::new() };
+        let submission = Submission::new(request, Vec::new());
         let commands = KnownCommands::default();
         let target = PlanTarget { cluster: &handle, neighbours: &Neighbours::new() };
         let plan = || Box::pin(make_plan(&submission, &commands, target, &*rig.log, &rig.clock, async { None }));

@@ -9,6 +9,7 @@ use crate::app::waiting_requests::unassigned_requests;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
 use crate::store::tracked::{Tracked, concurrently, read_many};
+use crate::update::admission::{claim, is_forgotten};
 
 /// How many of a cluster's updates are searched for its latest resize.
 const SEARCHED: usize = 100;
@@ -31,7 +32,11 @@ pub(super) async fn read(
     for read in concurrently(clusters.iter().map(|cluster| admitted(cluster, named, log, clock)).collect()).await {
         updates.extend(read?);
     }
-    for request in waiting.into_iter().chain(named.cloned()) {
+    // A worker will reject a forgotten request, so a command must not continue it.
+    let claimants = Vec::from_iter(updates.iter().flat_map(|tracked| tracked.history.recorded()).filter_map(claim));
+    let may_run =
+        |request: &Tracked| claimants.contains(&request.update) || !is_forgotten(request.state(), clock.wall());
+    for request in waiting.into_iter().filter(may_run).chain(named.cloned()) {
         insert(request, &mut updates);
     }
 

@@ -48,6 +48,7 @@ pub(crate) fn document_fields() -> String {
 }
 
 /// The values of [`WAIVER_FIELDS`].
+#[derive(Default)]
 pub(crate) struct DocumentWaivers {
     pub checks: Vec<Waived>,
     pub until: Option<jiff::Timestamp>,
@@ -82,9 +83,19 @@ pub struct Submission {
     pub request: UpdateRequested,
     /// The waivers, which are written in the same append.
     pub waivers: Vec<CheckWaived>,
+    /// Whether it retries a planned request.
+    pub retries_planned: bool,
 }
 
 impl Submission {
+    pub fn new(request: UpdateRequested, waivers: Vec<CheckWaived>) -> Self {
+        Self { request, waivers, retries_planned: false }
+    }
+
+    pub(crate) fn of_follow_up(follow_up: &crate::update::follow_up::FollowUp, waivers: Vec<CheckWaived>) -> Self {
+        Self { request: follow_up.request.clone(), waivers, retries_planned: follow_up.retries_planned }
+    }
+
     pub(crate) fn valid_waivers(&self) -> Vec<Waiver> {
         self.waivers.iter().filter_map(|waiver| Waiver::of(waiver.answers, waiver)).collect()
     }

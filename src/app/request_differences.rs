@@ -11,8 +11,19 @@ use crate::views::short_seconds;
 /// One line for each option that differs. Every field is compared, so a new one needs no change here.
 pub(crate) fn differences(unfinished: &Tracked, request: &UpdateRequested) -> Vec<String> {
     let Some(stored) = &unfinished.state().request else { return Vec::new() };
-    let old = fields(stored);
-    let new = fields(request);
+    let mut lines = compare(&fields(&stored.comparable()), &fields(&request.comparable()));
+    lines.extend(unfinished.history.update().request_mistakes().into_iter().map(|mistake| mistake.found));
+    lines
+}
+
+/// Like [`differences`], for a request that replaces a booking, whose conditions and reason then matter too.
+pub(crate) fn differences_with_conditions(booked: &Tracked, request: &UpdateRequested) -> Vec<String> {
+    let Some(stored) = &booked.state().request else { return Vec::new() };
+    let shown = |request: &UpdateRequested| fields(&UpdateRequested { by: None, supersedes: None, ..request.clone() });
+    compare(&shown(stored), &shown(request))
+}
+
+fn compare(old: &BTreeMap<String, Value>, new: &BTreeMap<String, Value>) -> Vec<String> {
     let names: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
 
     let mut lines = Vec::new();
@@ -23,14 +34,13 @@ pub(crate) fn differences(unfinished: &Tracked, request: &UpdateRequested) -> Ve
             lines.push(format!("{}: {old_text} in that update, {new_text} in this command", option(name)));
         }
     }
-    lines.extend(unfinished.history.update().request_mistakes().into_iter().map(|mistake| mistake.found));
     lines
 }
 
 /// Flattens a request and its spec to one field for each option.
 fn fields(request: &UpdateRequested) -> BTreeMap<String, Value> {
-    let mut spec = json!(request.spec.without_conditions());
-    let mut request = json!(UpdateRequested { spec: Spec::default(), ..request.comparable() });
+    let mut spec = json!(request.spec);
+    let mut request = json!(UpdateRequested { spec: Spec::default(), ..request.clone() });
     request["strategy"] = Value::Null;
 
     let operation = spec["operation"].take();

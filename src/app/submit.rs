@@ -12,20 +12,25 @@ use crate::app::names::fresh_id;
 use crate::app::request::Submission;
 use crate::app::trust::is_operators;
 use crate::app::validation::KnownCommands;
-use crate::codec::{ParsedRequest, command_metadata, encode_command, event_data, put_members};
-use crate::domain::ids::{Address, Revision, UpdateId};
-use crate::event::{Event, Reason};
+use crate::codec::{
+    ParsedRequest, command_metadata, encode_command, event_data, put_members, put_retries_planned, put_types,
+};
+use crate::domain::ids::{Address, NodeTypes, Revision, UpdateId};
+use crate::event::{Event, Operation, Reason, UpdateRequested};
 use crate::plan::waiver_refusal;
 use crate::ports::{AppendError, Clock, ClusterAdmin, EventLog, NewEvent, StoredEvent};
 use crate::store::admission::{Purpose, Streams};
 use crate::store::protection::StoreTerms;
 use crate::store::requests;
 use crate::store::tracked::Tracked;
-use crate::update::admission::Candidate;
-use crate::worker::{ClusterHandle, first_gossip};
+use crate::update::admission::{Candidate, LaterChanges};
+use crate::worker::{ClusterHandle, Neighbours, first_gossip, survey_members};
 
 /// How long a request waits for its cluster's seeds. A requester may have a route only to the event store.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a booking waits for the nodes' types. Any other request is urgent, so it waits only as long as for the seeds.
+const TYPES_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a request was not stored.
 #[derive(Debug)]
@@ -48,14 +53,28 @@ impl<E: Into<Failure>> From<E> for NotSubmitted {
 pub(crate) struct SeenCluster {
     /// The worker of another cluster with that name rejects the request. Empty if no seed responds.
     pub members: Vec<Address>,
+    /// A resize that waits undoes no later change of these. Empty if EC2 was not asked, or did not respond.
+    pub types: NodeTypes,
     pub terms: StoreTerms,
 }
 
 impl SeenCluster {
-    pub async fn through(cluster: &ClusterHandle) -> Self {
-        let (members, terms) = tokio::join!(gossiped_members(&*cluster.admin, &cluster.seeds), cluster.store_terms());
-        Self { members, terms }
+    pub async fn through(cluster: &ClusterHandle, request: &UpdateRequested) -> Self {
+        let members = gossiped_members(&*cluster.admin, &cluster.seeds);
+        let (members, types, terms) = tokio::join!(members, seen_types(cluster, request), cluster.store_terms());
+        Self { members, types, terms }
     }
+}
+
+/// The nodes' instance types, if the request needs them.
+pub(crate) async fn seen_types(cluster: &ClusterHandle, request: &UpdateRequested) -> NodeTypes {
+    if request.spec.operation != Operation::Resize || !LaterChanges::applies_to(request) {
+        return NodeTypes::new();
+    }
+
+    let limit = if request.is_booking() { TYPES_TIMEOUT } else { MEMBERS_TIMEOUT };
+    let survey = tokio::time::timeout(limit, Box::pin(survey_members(cluster, &Neighbours::new()))).await;
+    survey.map(|survey| survey.node_types()).unwrap_or_default()
 }
 
 pub(crate) struct Submitted {
@@ -83,14 +102,19 @@ pub(crate) async fn submit(
     }
     check(submission, commands, log, clock).await?;
 
-    let SeenCluster { members, terms } = prepare.await?;
+    let SeenCluster { members, types, terms } = prepare.await?;
     let cluster = &submission.request.cluster;
     require_protection(log, cluster, terms).await?;
 
     let update = id.unwrap_or_else(|| UpdateId(fresh_id()));
     let mut events = encode(update, submission, clock)?;
-    // The event's id does not depend on the members, so a repeat is recognised even if they have changed.
-    put_members(&mut events[0].metadata, &members);
+    // The event's id does not depend on its metadata, so a repeat is recognised even if the cluster has changed.
+    let metadata = &mut events[0].metadata;
+    put_members(metadata, &members);
+    put_types(metadata, &types);
+    if submission.retries_planned {
+        put_retries_planned(metadata);
+    }
     match with_retries(|| requests::submit(log, update, cluster, &events)).await {
         Ok(()) => Ok(Submitted { update, is_repeat: false }),
         Err(AppendError::Conflict { .. }) => Err(NotSubmitted::InUse(update)),
@@ -103,7 +127,7 @@ pub(crate) async fn submit(
 
 /// Refuses a request that a worker would reject, whatever the state of its cluster's nodes.
 pub(crate) async fn check(
-    Submission { request, waivers }: &Submission,
+    Submission { request, waivers, .. }: &Submission,
     commands: &KnownCommands,
     log: &dyn EventLog,
     clock: &dyn Clock,

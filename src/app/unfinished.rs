@@ -11,6 +11,7 @@ use crate::ports::{Clock, EventLog};
 use crate::store::admission::superseding_update;
 use crate::store::status::read_without_leader;
 use crate::store::tracked::Tracked;
+use crate::update::admission::is_forgotten;
 use crate::views::quoted;
 
 /// How the user of a command can replace an unfinished update that is in its way.
@@ -122,7 +123,7 @@ pub(crate) async fn abandoned_request(
         let digest = state.request.as_ref().and_then(|stored| stored.plan_digest.as_ref());
         let has_same_plan = digest.is_none() || digest == request.plan_digest.as_ref();
         let is_equal = state.cancelled.is_none() && has_same_plan && is_same_request(&tracked, request);
-        if is_equal && is_operators(log, &tracked).await? {
+        if is_equal && !is_forgotten(state, clock.wall()) && is_operators(log, &tracked).await? {
             return Ok(Some(tracked));
         }
     }

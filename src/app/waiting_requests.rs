@@ -10,6 +10,7 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::checkpoint::is_initialised;
 use crate::store::tracked::Tracked;
 use crate::store::waiting::{self, Search, Waiting};
+use crate::update::admission::is_forgotten;
 use crate::views::notice::Notice;
 use crate::views::update_notices::queued;
 
@@ -56,7 +57,7 @@ pub(crate) async fn update_ahead(
 
     let waiting = unassigned_requests(log, clock, std::slice::from_ref(cluster), |_| ()).await?;
     let mut earlier = waiting.into_iter().take_while(|other| other.update != request.update);
-    Ok(earlier.find(|other| is_queued(other) && Some(other.update) != *supersedes))
+    Ok(earlier.find(|other| will_run(other, clock) && Some(other.update) != *supersedes))
 }
 
 /// Whether an unassigned request runs as soon as a worker picks it up: it is neither withdrawn nor a booking.
@@ -64,9 +65,13 @@ pub(crate) fn is_queued(request: &Tracked) -> bool {
     request.state().cancelled.is_none() && request.booking().is_none()
 }
 
+fn will_run(request: &Tracked, clock: &dyn Clock) -> bool {
+    is_queued(request) && !is_forgotten(request.state(), clock.wall())
+}
+
 /// The notices about those of these unassigned requests that are queued.
 pub(crate) fn queued_notices(unassigned: &[Tracked], clock: &dyn Clock) -> Vec<Notice> {
-    let waiting = unassigned.iter().filter(|request| is_queued(request));
+    let waiting = unassigned.iter().filter(|request| will_run(request, clock));
     let notice = |request: &Tracked| queued(&request.progress(clock), &request.history, clock.wall());
     waiting.map(notice).collect()
 }

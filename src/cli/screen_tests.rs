@@ -346,7 +346,7 @@ fn the_pause_of_a_recovery_is_shown_as_recovering() {
 #[test]
 fn the_list_and_the_history() {
     let now = START + SignedDuration::from_hours(3);
-    let updates = list::screen(&[interrupted(), sold_out(), completed()].map(advising_resume), Form::Short, now);
+    let updates = list::screen(&[interrupted(), sold_out(), completed()].map(advising_resume), &[], Form::Short, now);
     insta::assert_snapshot!("list", TERMINAL.screen(&updates));
 
     let mut first_node = until(events_in("tests/fixtures/streams/ef7d87f9/resize.jsonl"), "NodeUpdated");

@@ -1,15 +1,19 @@
-//! Alerts for a booking that is an hour late or was rejected, and for a request that this worker leaves because of its
-//! clock. Nobody may be watching it, and it is no active update.
+//! Tells the channels about the calendar, and alerts for a booking that would not start, is late or was rejected. Nobody
+//! may be watching it, and it is no active update.
 //!
-//! Each cluster and channel has a record of the bookings that may still need an alert. A worker claims an alert there
-//! before it sends it. If the claim remains, because the delivery failed or the worker crashed, any worker repeats it.
+//! Each cluster and channel has a record of the requests about which there may still be [news](News). A worker claims a
+//! message there before it sends it. If the claim remains, because the delivery failed or the worker crashed, any worker
+//! repeats it.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 
-use super::message::Message;
+use super::booking_news::{News, is_pending};
+use super::booking_risks::Risks;
 use super::receiver::{NotTaken, take_in_time};
 use super::{Addressee, checkpoint_store};
 use crate::codec::encode_record;
@@ -22,8 +26,8 @@ use crate::store::index;
 use crate::store::locks::lock_own;
 use crate::store::status::{Intervals, Scope, StatusReader, wrong_clock};
 use crate::store::tracked::Tracked;
-use crate::update::admission::{Candidate, Cause, Time, Verdict};
-use crate::worker::Worker;
+use crate::update::admission::{Time, claim};
+use crate::worker::{Commands, Worker};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -33,7 +37,7 @@ const CLAIM_LASTS: SignedDuration = SignedDuration::from_mins(5);
 /// How many of the latest requests a channel without a record examines.
 const FIRST_ENTRIES: u64 = 50;
 
-/// Such a channel is new, so it gets no alert for an older rejection.
+/// Such a channel is new, so it hears nothing about an older event.
 const FIRST_MAX_AGE: SignedDuration = SignedDuration::from_hours(1);
 
 const EVENT_TYPE: &str = "BookingsWatched";
@@ -43,18 +47,22 @@ pub(super) fn stream(cluster: &ClusterName, receiver: &str) -> StreamName {
     checkpoint_store::stream(cluster, &format!("{receiver}@bookings"))
 }
 
-/// Sends the alerts about the bookings of a standing worker's clusters. Never returns.
-pub async fn alert_for_bookings(worker: Worker, scope: Scope, addressees: Vec<Addressee>) {
+/// Sends the messages about the bookings of a standing worker's clusters. Never returns.
+pub async fn alert_for_bookings(worker: Worker, commands: Arc<dyn Commands>, scope: Scope, addressees: Vec<Addressee>) {
+    let risks = Risks::default();
     let mut channels = Vec::new();
-    for addressee in addressees.iter().filter(|addressee| addressee.on.contains(&Occasion::NeedsPerson)) {
-        for cluster in worker.clusters.keys().filter(|cluster| addressee.covers(cluster)) {
-            channels.push(ChannelAlerts::new(&worker, &scope, cluster, addressee));
+    for addressee in &addressees {
+        if addressee.on.contains(&Occasion::NeedsPerson) || addressee.on.contains(&Occasion::Started) {
+            let clusters = worker.clusters.keys().filter(|cluster| addressee.covers(cluster));
+            channels.extend(clusters.map(|cluster| ChannelAlerts::new(&worker, &scope, &risks, cluster, addressee)));
         }
     }
-    if channels.is_empty() {
-        return;
+    if !channels.is_empty() {
+        tokio::join!(poll_channels(&worker, channels), risks.check(&worker, &*commands));
     }
+}
 
+async fn poll_channels(worker: &Worker, mut channels: Vec<ChannelAlerts<'_>>) {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let end_of_index = match index::end(&*worker.log).await {
@@ -87,43 +95,37 @@ struct Record {
 #[serde(rename_all = "camelCase")]
 struct Watched {
     update: UpdateId,
+    /// Whether any alert has opened its incident.
+    #[serde(default)]
+    is_alerted: bool,
+    /// The keys of the other news that the channel has got.
+    #[serde(default)]
+    reported: BTreeSet<String>,
     /// Whether the alert that it is late has been sent.
     #[serde(default)]
     reported_late: bool,
-    /// Whether the alert about a worker's clock has been sent for it.
-    #[serde(default)]
-    reported_clock: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     claimed_at: Option<Timestamp>,
 }
 
-/// What an update means for the alerts.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Finding {
-    /// It is no booking, has a plan, or was cancelled.
-    NeedsNone,
-    Waits,
-    Late,
-    WrongClock,
-    Rejected,
-}
+impl Watched {
+    fn new(update: UpdateId) -> Self {
+        Self { update, is_alerted: false, reported: BTreeSet::new(), reported_late: false, claimed_at: None }
+    }
 
-impl Finding {
-    fn of(tracked: &Tracked, time: Time) -> Self {
-        let state = tracked.state();
-        let verdict = Candidate::stored(tracked.update, state, time).and_then(|request| request.verdict_of_the_time());
-        if verdict == Some(Verdict::Wait(Cause::Clock)) {
-            return Self::WrongClock;
+    fn has_got(&self, news: &News) -> bool {
+        match news {
+            News::Late => self.reported_late,
+            _ => news.keys().iter().all(|key| self.reported.contains(key)),
         }
-        if !state.request.as_ref().is_some_and(|request| request.is_booking()) {
-            return Self::NeedsNone;
-        }
-        match &state.end {
-            Some(End::Rejected(_)) => Self::Rejected,
-            Some(_) => Self::NeedsNone,
-            None if state.plan.is_some() || state.cancelled.is_some() => Self::NeedsNone,
-            None if tracked.booking().is_some_and(|booking| booking.is_late(time.now)) => Self::Late,
-            None => Self::Waits,
+    }
+
+    fn note_sent(&mut self, news: &News) {
+        self.claimed_at = None;
+        self.is_alerted |= news.occasion() == Occasion::NeedsPerson;
+        match news {
+            News::Late => self.reported_late = true,
+            _ => self.reported.extend(news.keys()),
         }
     }
 }
@@ -132,6 +134,7 @@ impl Finding {
 struct ChannelAlerts<'a> {
     worker: &'a Worker,
     scope: &'a Scope,
+    risks: &'a Risks,
     cluster: &'a ClusterName,
     addressee: &'a Addressee,
     stream: StreamName,
@@ -141,9 +144,15 @@ struct ChannelAlerts<'a> {
 }
 
 impl<'a> ChannelAlerts<'a> {
-    fn new(worker: &'a Worker, scope: &'a Scope, cluster: &'a ClusterName, addressee: &'a Addressee) -> Self {
+    fn new(
+        worker: &'a Worker,
+        scope: &'a Scope,
+        risks: &'a Risks,
+        cluster: &'a ClusterName,
+        addressee: &'a Addressee,
+    ) -> Self {
         let stream = stream(cluster, &addressee.name);
-        Self { worker, scope, cluster, addressee, stream, record: None, stored_revision: None }
+        Self { worker, scope, risks, cluster, addressee, stream, record: None, stored_revision: None }
     }
 
     fn is_idle(&self, end_of_index: Revision) -> bool {
@@ -157,19 +166,12 @@ impl<'a> ChannelAlerts<'a> {
             return Ok(());
         }
 
-        for (finding, tracked) in due {
-            if !self.send(finding, &tracked).await {
+        for (news, tracked) in due {
+            if !self.send(&news, &tracked).await {
                 continue;
             }
-            let Some(position) = record.bookings.iter().position(|watched| watched.update == tracked.update) else {
-                continue;
-            };
-            let watched = &mut record.bookings[position];
-            watched.claimed_at = None;
-            match finding {
-                Finding::Rejected => _ = record.bookings.remove(position),
-                Finding::WrongClock => watched.reported_clock = true,
-                _ => watched.reported_late = true,
+            for watched in record.bookings.iter_mut().filter(|watched| watched.update == tracked.update) {
+                watched.note_sent(&news);
             }
             self.save(&record).await;
         }
@@ -193,8 +195,8 @@ impl<'a> ChannelAlerts<'a> {
         Ok(())
     }
 
-    /// Reads the watched and the new requests. Returns the next record, and the alerts that it claims.
-    async fn examine(&self) -> Result<(Record, Vec<(Finding, Tracked)>), ReadError> {
+    /// Reads the watched and the new requests. Returns the next record, and the news that it claims.
+    async fn examine(&self) -> Result<(Record, Vec<(News, Tracked)>), ReadError> {
         let Worker { log, clock, .. } = self.worker;
         let handle = &self.worker.clusters[self.cluster];
         if handle.time(&**clock).is_disputed {
@@ -204,7 +206,7 @@ impl<'a> ChannelAlerts<'a> {
         let now = time.now;
         let Record { next_entry, bookings: candidates } = self.with_new_requests().await?;
         // One alert about the clock is enough, however many requests wait.
-        let mut is_clock_reported = candidates.iter().any(|watched| watched.reported_clock);
+        let mut is_clock_reported = candidates.iter().any(|watched| watched.has_got(&News::WrongClock));
 
         let mut record = Record { next_entry, bookings: Vec::new() };
         let mut due = Vec::new();
@@ -221,23 +223,83 @@ impl<'a> ChannelAlerts<'a> {
                 Err(error @ ReadError::Unavailable { .. }) => return Err(error),
             }
 
-            let finding = Finding::of(&tracked, time);
-            let is_old = tracked.state().last_at.is_some_and(|at| now.duration_since(at) > FIRST_MAX_AGE);
-            let needs_an_alert = match finding {
-                Finding::NeedsNone => continue,
-                Finding::Rejected if self.record.is_none() && is_old => continue,
-                Finding::Rejected => true,
-                Finding::Late => !watched.reported_late,
-                Finding::WrongClock => !std::mem::replace(&mut is_clock_reported, true),
-                Finding::Waits => false,
-            };
-            if needs_an_alert && watched.claimed_at.is_none_or(|at| now.duration_since(at).abs() >= CLAIM_LASTS) {
+            let mut news = self.news(&tracked, &watched, time).await?;
+            news.retain(|news| self.addressee.on.contains(&news.occasion()) && !watched.has_got(news));
+            if news.contains(&News::WrongClock) && std::mem::replace(&mut is_clock_reported, true) {
+                news.retain(|news| *news != News::WrongClock);
+            }
+            if self.record.is_none() && tracked.state().last_at.is_some_and(|at| now.duration_since(at) > FIRST_MAX_AGE)
+            {
+                let events =
+                    news.extract_if(.., |news| news.occasion() == Occasion::Started || *news == News::Rejected);
+                watched.reported.extend(events.flat_map(|news| news.keys()));
+            }
+            if news.is_empty() && !is_pending(&tracked, time) {
+                continue;
+            }
+
+            // The next poll sends any further news.
+            if let Some(first) = news.into_iter().next()
+                && watched.claimed_at.is_none_or(|at| now.duration_since(at).abs() >= CLAIM_LASTS)
+            {
                 watched.claimed_at = Some(now);
-                due.push((finding, tracked));
+                due.push((first, tracked));
             }
             record.bookings.push(watched);
         }
         Ok((record, due))
+    }
+
+    /// Everything that there is to tell about a request, in order.
+    async fn news(&self, tracked: &Tracked, watched: &Watched, time: Time) -> Result<Vec<News>, ReadError> {
+        let state = tracked.state();
+        let mut news = Vec::new();
+        if self.addressee.on.contains(&Occasion::Started) {
+            news.extend(self.calendar_news(tracked, watched).await?);
+        }
+        news.extend(News::alert(tracked, time));
+
+        // A worker with a wrong clock will not start the booking, and has an alert for that.
+        if self.addressee.on.contains(&Occasion::NeedsPerson) && !time.is_disputed {
+            let mut causes = self.risks.of(tracked, time.now);
+            causes.retain(|cause| !watched.has_got(&News::AtRisk(vec![cause.clone()])));
+            if !causes.is_empty() {
+                news.push(News::AtRisk(causes));
+            }
+        }
+        if watched.is_alerted && !is_pending(tracked, time) && !matches!(state.end, Some(End::Rejected(_))) {
+            news.push(News::Settled);
+        }
+        Ok(news)
+    }
+
+    /// A move is one message, about the new booking.
+    async fn calendar_news(&self, tracked: &Tracked, watched: &Watched) -> Result<Vec<News>, ReadError> {
+        let state = tracked.state();
+        if !has_start_time(tracked) || state.plan.is_some() || matches!(state.end, Some(End::Rejected(_))) {
+            return Ok(Vec::new());
+        }
+
+        let mut news = Vec::new();
+        if !watched.has_got(&News::Booked) {
+            let superseded = self.booking(state.request.as_ref().and_then(|request| request.supersedes)).await?;
+            news.push(superseded.map_or(News::Booked, News::Moved));
+        }
+        if state.end.is_some() && self.booking(tracked.history.recorded().iter().rev().find_map(claim)).await?.is_none()
+        {
+            news.push(News::Cancelled);
+        }
+        Ok(news)
+    }
+
+    /// `other`, if it was booked for a start time, and has no plan.
+    async fn booking(&self, other: Option<UpdateId>) -> Result<Option<UpdateId>, ReadError> {
+        let Some(id) = other else { return Ok(None) };
+        match Tracked::read_unless_refused(&*self.worker.log, &*self.worker.clock, id).await {
+            Ok(other) => Ok((has_start_time(&other) && other.state().plan.is_none()).then_some(id)),
+            Err(ReadError::Denied { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// The record, with every request that has been listed since.
@@ -255,7 +317,7 @@ impl<'a> ChannelAlerts<'a> {
         requests.extend(of_cluster.map(|entry| entry.update));
         for update in requests {
             if bookings.iter().all(|watched| watched.update != update) {
-                bookings.push(Watched { update, reported_late: false, reported_clock: false, claimed_at: None });
+                bookings.push(Watched::new(update));
             }
         }
         Ok(Record { next_entry: listed.next, bookings })
@@ -296,16 +358,16 @@ impl<'a> ChannelAlerts<'a> {
     }
 
     /// Returns whether the alert is done with: delivered, or undeliverable.
-    async fn send(&self, finding: Finding, tracked: &Tracked) -> bool {
+    async fn send(&self, news: &News, tracked: &Tracked) -> bool {
         let Worker { log, clock, writer, .. } = self.worker;
         let now = self.worker.clusters[self.cluster].time(&**clock).now;
         let mut reader = StatusReader::new(self.scope.clone(), Intervals::default());
-        if finding == Finding::WrongClock {
+        if *news == News::WrongClock {
             reader.heard.held_back = Some(wrong_clock(tracked.update, &writer.worker));
         } else {
             reader.read_or_log(tracked, &**log, &**clock).await;
         }
-        let message = Message::of_booking(self.cluster, &reader.status_at(tracked, None, now).progress, now);
+        let message = news.message(self.cluster, tracked.state(), &reader.status_at(tracked, None, now).progress, now);
 
         let receiver = &self.addressee.name;
         match take_in_time(&*self.addressee.receiver, &message).await {
@@ -320,4 +382,9 @@ impl<'a> ChannelAlerts<'a> {
             }
         }
     }
+}
+
+fn has_start_time(tracked: &Tracked) -> bool {
+    let state = tracked.state();
+    state.request.as_ref().is_some_and(|request| request.starts_after(state.request_order.created))
 }

@@ -16,12 +16,10 @@ use crate::update::Warning;
 use crate::views::drift::Drift;
 use crate::views::final_incident::FinalIncident;
 use crate::views::notice::{Notice, Severity};
-use crate::views::progress::Progress;
 use crate::views::status::is_of_the_cluster;
 use crate::views::steps::{self, Step};
 use crate::views::task_failure::TaskFailure;
 use crate::views::update_state::UpdateState;
-use crate::views::why::Why;
 use crate::views::{plain, short_seconds};
 use crate::worker::AwsEvent;
 
@@ -53,7 +51,7 @@ pub enum Incident {
 pub struct Message {
     /// The idempotency key. It is unique to this message, and stays the same when the message is redelivered.
     pub id: Uuid,
-    /// `started`, `needsPerson`, `goesOn` or `ended`.
+    /// `started`, `needsPerson`, `goesOn`, `ended` or `booking`.
     pub moment: &'static str,
     /// The incident action, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -125,18 +123,18 @@ pub struct Message {
 }
 
 /// The parts that differ between kinds of message.
-struct Wording {
-    subject: String,
-    lines: Vec<String>,
-    code: Option<String>,
-    found: Option<String>,
-    remedy: Option<String>,
-    command: String,
+pub(super) struct Wording {
+    pub subject: String,
+    pub lines: Vec<String>,
+    pub code: Option<String>,
+    pub found: Option<String>,
+    pub remedy: Option<String>,
+    pub command: String,
 }
 
 impl Wording {
     /// The wording of a message that reports no problem.
-    fn informational(subject: String, lines: Vec<String>, update: UpdateId) -> Self {
+    pub fn informational(subject: String, lines: Vec<String>, update: UpdateId) -> Self {
         Self { subject, lines, code: None, found: None, remedy: None, command: status_command(update) }
     }
 }
@@ -214,7 +212,7 @@ impl Message {
     }
 
     /// Builds a message that is not about an update. Its id is derived from `about`.
-    fn standalone(cluster: ClusterName, about: &str, content: Wording, at: jiff::Timestamp) -> Self {
+    pub(super) fn standalone(cluster: ClusterName, about: &str, content: Wording, at: jiff::Timestamp) -> Self {
         let Wording { subject, lines, code, found, remedy, command } = content;
         let id = Uuid::new_v5(&NAMESPACE, about.as_bytes());
         let lines: Vec<String> = lines.iter().map(|line| sanitize(line)).collect();
@@ -282,39 +280,21 @@ impl Message {
         Self::standalone(cluster.clone(), &about, content, at)
     }
 
-    /// Builds the alert about a booking that is late, waits for a clock, or was rejected. All open the same incident.
-    pub(super) fn of_booking(cluster: &ClusterName, progress: &Progress, at: jiff::Timestamp) -> Self {
-        let update = progress.update;
-        let is_of_the_clock = progress.waiting.as_ref().is_some_and(|why| why.code == reason::CLOCK_DIFFERS);
-        let key = if is_of_the_clock { reason::CLOCK_DIFFERS } else { progress.verdict.name() };
-        let (outcome, causes) = match &progress.waiting {
-            Some(why) if is_of_the_clock => ("cannot be started by a worker with a wrong clock", vec![why.clone()]),
-            Some(why) => ("is over an hour late", vec![why.clone()]),
-            None => ("was rejected", progress.reasons.iter().map(Why::of_reason).collect()),
-        };
-
-        let by = progress.by.as_ref().map(|by| format!(", requested by {by}")).unwrap_or_default();
-        let mut lines = Vec::from_iter(causes.iter().map(Why::line));
-        lines.push(format!("Cluster {cluster}, {}{by}. No node was changed.", progress.what()));
-        let first = causes.into_iter().next();
+    /// Builds the last alert of a worker that the event store no longer lets work.
+    pub(super) fn worker_exit(cluster: &ClusterName, worker: &WorkerName, cause: &str, at: jiff::Timestamp) -> Self {
         let content = Wording {
-            subject: format!("{cluster}: the booked {} {outcome}", progress.what()),
-            lines,
-            code: first.as_ref().map(|why| why.code.clone()),
-            found: first.as_ref().map(|why| why.detail.clone()),
-            remedy: first.and_then(|why| why.remedy),
-            command: status_command(update),
+            subject: format!("{cluster}: worker {worker} exits, because the event store refuses it"),
+            lines: vec![
+                format!("Cause: {cause}"),
+                "Without a worker, no booking starts and no alert is sent.".to_owned(),
+            ],
+            code: Some(reason::NO_WORKER.to_owned()),
+            found: Some(cause.to_owned()),
+            remedy: Some("repair its login, and start it again".to_owned()),
+            command: "esdb-rollout doctor".to_owned(),
         };
-        Self {
-            incident: Some(Incident::Trigger),
-            opens: Some(incident(update, "booking")),
-            update,
-            operation: progress.operation().cloned(),
-            verdict: progress.verdict.name(),
-            by: progress.by.clone(),
-            why: progress.why.clone(),
-            ..Self::standalone(cluster.clone(), &format!("{update}\nbooking\n{key}"), content, at)
-        }
+        let message = Self::standalone(cluster.clone(), &format!("{cluster}\n{worker}\n{at}"), content, at);
+        Self { incident: Some(Incident::Trigger), opens: Some(message.id), worker: Some(worker.clone()), ..message }
     }
 
     /// Marks a test message as sent by `worker`, and gives it an id of its own.

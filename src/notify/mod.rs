@@ -9,6 +9,8 @@
 //! One that no stored checkpoint has when its update ends goes to `late_resolution`. A booking is no active update, so
 //! `bookings` alerts for it.
 
+mod booking_news;
+mod booking_risks;
 mod bookings;
 mod change_feed;
 mod channel_test;
@@ -30,6 +32,7 @@ mod scheduled_events;
 mod sender;
 mod snapshot;
 mod watcher;
+mod worker_exit;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,6 +48,7 @@ pub use message::{Incident, Message};
 pub use receiver::{NotTaken, Receiver};
 pub use scheduled_events::look_out_for_aws;
 pub use snapshot::Down;
+pub use worker_exit::ExitAlert;
 
 use crate::codec::Writer;
 use crate::config::notify::{self as configured, Notify, Occasion, Way};

@@ -364,6 +364,14 @@ impl ChannelSender {
 
     /// Whether the channel receives this notification. An end that raises an alert also counts as an alert.
     fn is_subscribed(&self, due: Due, snapshot: &Snapshot) -> bool {
+        // A standing worker has its own alert for this. Only this message can resolve the update's incidents, though.
+        let has_no_incidents = self.store.checkpoint.as_ref().is_none_or(|checkpoint| checkpoint.trouble.is_none());
+        let is_alerted_anyway =
+            matches!(self.successor, Successor::Expected) && self.on.contains(&Occasion::NeedsPerson);
+        if due == Due::Ended && snapshot.is_rejected_booking && is_alerted_anyway && has_no_incidents {
+            return false;
+        }
+
         let raises_alert = due == Due::Ended && snapshot.findings.alert_key.is_some();
         self.on.contains(&due.occasion()) || (raises_alert && self.on.contains(&Occasion::NeedsPerson))
     }

@@ -62,6 +62,7 @@ pub(super) struct Snapshot {
     pub holder: Option<WorkerProcess>,
     /// Whether a node has been selected. A planned update can wait days for its maintenance window or an approval.
     pub begun: bool,
+    pub is_rejected_booking: bool,
     /// Everything that an operator should know, most urgent first.
     pub notices: Vec<Notice>,
     pub steps: Vec<Step>,
@@ -84,6 +85,11 @@ pub(super) struct Snapshot {
     pub what: String,
     pub progress: Progress,
     pub evidence: Evidence,
+}
+
+pub(super) fn is_rejected_booking(state: &crate::lifecycle::state::State) -> bool {
+    let is_rejected = matches!(state.end, Some(crate::lifecycle::state::End::Rejected(_)));
+    is_rejected && state.request.as_ref().is_some_and(|request| request.is_booking())
 }
 
 impl Snapshot {
@@ -115,6 +121,7 @@ impl Snapshot {
                 .holder
                 .as_ref()
                 .map(|holder| WorkerProcess { worker: holder.worker.clone(), incarnation: holder.incarnation }),
+            is_rejected_booking: is_rejected_booking(state),
             begun: state.current.is_some() || state.results.values().any(|node| node.result != NodeResult::Skipped),
             problem,
             pause,

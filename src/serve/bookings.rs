@@ -41,7 +41,7 @@ pub(super) struct BookingView {
 }
 
 impl BookingView {
-    pub fn of(Forecast { tracked, notice }: &Forecast, clock: &dyn Clock) -> Option<Self> {
+    pub fn of(Forecast { tracked, notice, .. }: &Forecast, clock: &dyn Clock) -> Option<Self> {
         let booking = tracked.booking()?;
         Some(Self {
             update: tracked.update,

@@ -18,7 +18,6 @@ use crate::app::request::Submission;
 use crate::app::trust::is_operators;
 use crate::app::unfinished::Replacement;
 use crate::domain::ids::UpdateId;
-use crate::event::UpdateRequested;
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::{FollowUp, Instruction, Meaning, Verb};
 
@@ -59,7 +58,7 @@ pub(super) async fn plan_retry(
 
     let request = follow_up.request.clone();
     let waivers = start::waivers(&waive, None, request.by.as_deref(), request.why.as_deref())?;
-    let mut plan = plan::make(server, caller, &Submission { request, waivers }, Replacement::CancelFirst).await?;
+    let mut plan = plan::make(server, caller, &Submission::new(request, waivers), Replacement::CancelFirst).await?;
     plan.caveats.extend(resolved.caveat(follow_up).into_iter().chain(resolved.lost_start_time(follow_up)));
     Ok(plan)
 }
@@ -110,10 +109,11 @@ impl NewUpdate {
             caller.require(Permission::Waive)?;
         }
         let waivers = start::waivers(&self.waive, None, request.by.as_deref(), request.why.as_deref())?;
-        let request = UpdateRequested { plan_digest: self.plan_digest, ..request.clone() };
+        let mut submission = Submission::of_follow_up(follow_up, waivers);
+        submission.request.plan_digest = self.plan_digest;
 
         let withdrawing = async { Ok(withdraw_replaced(follow_up, &caller.log(&*server.log), &*server.clock).await?) };
-        start::request(server, caller, self.id, &Submission { request, waivers }, withdrawing).await
+        start::request(server, caller, self.id, &submission, withdrawing).await
     }
 }
 

@@ -143,7 +143,7 @@ pub(super) async fn make(
     Ok(Plan {
         sizes,
         queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,
-        begins: not_yet(request, now),
+        begins: not_yet(request, now, jiff::tz::TimeZone::UTC),
         opens: openings(request, now),
         hint: size_hint(&view.reasons, request),
         waivable: waivable_checks(&view),

@@ -59,7 +59,7 @@ impl StartBody {
         let waivers = waivers(&waive, waive_until, Some(by), why.as_deref())?;
         let request = from_document(None, document.into(), config)?;
         let request = finalize(request, Some(by.to_owned()), why)?;
-        Ok(Submission { request, waivers })
+        Ok(Submission::new(request, waivers))
     }
 }
 
@@ -150,8 +150,12 @@ pub(super) async fn request(
     let prepare = async {
         before_the_write.await?;
         Ok(match server.handles.get(cluster) {
-            Some(handle) => SeenCluster::through(handle).await,
-            None => SeenCluster { members: Vec::new(), terms: server.config.store_terms(cluster) },
+            Some(handle) => SeenCluster::through(handle, &submission.request).await,
+            None => SeenCluster {
+                members: Vec::new(),
+                types: Default::default(),
+                terms: server.config.store_terms(cluster),
+            },
         })
     };
 

@@ -46,7 +46,7 @@ fn two_commands_book_the_weekend_and_an_emergency_resize_names_the_bookings_that
     let ids = fixture.program("bash", &["-ec", &weekend]).run_ok();
     let [friday, monday] = Vec::from_iter(ids.lines())[..] else { panic!("{ids}") };
 
-    assert_outcome(fixture.outcome(&["list"]), 0, &[friday, monday, "scheduled", "m6i.2xlarge"]);
+    assert_outcome(fixture.outcome(&["list"]), 0, &[friday, monday, "booked", "m6i.2xlarge"]);
     assert_outcome(fixture.outcome(&["status"]), exit::ERROR, &[friday, monday, "has run no update yet"]);
     assert_outcome(fixture.outcome(&["pause", monday]), exit::REFUSED, &["cancel", "freeze"]);
     assert_ne!(fixture.outcome(&["cancel"]).0, 0, "only an ID selects a booking");
@@ -68,7 +68,7 @@ fn two_commands_book_the_weekend_and_an_emergency_resize_names_the_bookings_that
     let book_again = plan[start..].split(['`', '"']).next().unwrap();
     let again = fixture.program("bash", &["-ec", book_again]).run_ok();
     let status = fixture.outcome(&["status", again.lines().last().unwrap()]);
-    assert_outcome(status, 0, &["scheduled", "m6i.2xlarge", "2099-01-02T06:00:00Z"]);
+    assert_outcome(status, 0, &["Booked", "--not-before TIME", "m6i.2xlarge", "2099-01-02T06:00:00Z"]);
 }
 
 #[test]
@@ -95,5 +95,5 @@ fn a_rollback_leaves_a_booking_alone() {
     assert_outcome(fixture.outcome(&["rollback", "--yes"]), exit::NOT_RECORDED, &[&advice]);
     fixture.run_ok(&["rollback", &resize]);
     wait_until("the rollback", 120, || types(&fixture) == ["m6i.large"; 4]);
-    assert_outcome(fixture.outcome(&["list"]), 0, &[&format!("{booking}: scheduled to start at {LATER}")]);
+    assert_outcome(fixture.outcome(&["list"]), 0, &[&format!("{booking}: booked to start at {LATER}")]);
 }

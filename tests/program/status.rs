@@ -376,7 +376,7 @@ fn a_plan_waits_for_no_booking_of_another_cluster() {
 
     let plan = fixture.output_of(&[&PLAN[..], &["--cluster", "prod"]].concat());
     assert!(!plan.contains("waitsForRoom") && !plan.contains(id.trim()), "{plan}");
-    assert_outcome(fixture.outcome(&["status", id.trim()]), 0, &["Scheduled: reboot of other", "2099-01-03"]);
+    assert_outcome(fixture.outcome(&["status", id.trim()]), 0, &["Booked: reboot of other", "2099-01-03"]);
 }
 
 #[test]

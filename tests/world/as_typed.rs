@@ -77,7 +77,7 @@ async fn the_plan_of_a_canary_does_not_promise_one_election() {
 #[test]
 fn common_spellings_are_accepted() {
     let rows = [
-        ("--dwell=10M", "--dwell=600"),
+        ("--dwell=10MIN", "--dwell=600"),
         ("--node-timeout=1H30M", "--node-timeout=5400"),
         ("--not-before=2027-01-31 02:00 UTC", "--not-before=2027-01-31T02:00:00Z"),
         ("--not-before=2027-01-31 02:00 +01:00", "--not-before=2027-01-31T01:00:00Z"),

@@ -2,6 +2,7 @@
 //! around each delivery.
 
 mod bookings;
+mod calendar;
 mod denials;
 mod link;
 mod outages;
@@ -20,6 +21,7 @@ use esdb_rollout::config::notify::Occasion;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::{ClusterName, WorkerName};
 use esdb_rollout::domain::inspection::ScheduledEvent;
+use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::event::{CancelRequested, Reason, Run, UpdateRequested, Window};
 use esdb_rollout::lease::LEASE;
 use esdb_rollout::notify::{
@@ -457,9 +459,10 @@ async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
         tokio::spawn(with_group_access(worker, GroupAccess::Suspend).run(StartPoint::CheckpointOrBeginning, stopped));
 
         rig.append(request("m6i.xlarge").into(), 1).await;
-        rig.until("InstanceStopped", 1).await;
-        rig.append(CancelRequested::default().into(), 2).await;
+        // A group that is resumed must find its member stopped.
+        rig.world.until(|w| (w.instance_state(3) == InstanceState::Stopped).then_some(())).await;
         rig.world.with(change);
+        rig.append(CancelRequested::default().into(), 2).await;
 
         let ended = mailbox.until("ended").await;
         let warnings: Vec<&str> = ended.warnings.iter().map(|warning| warning.code).collect();

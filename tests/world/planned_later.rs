@@ -31,7 +31,7 @@ async fn cluster(version: &str, load: f64) -> Rig {
 }
 
 /// Runs `start` with access to the cluster. `Err` has the text of its refusal.
-async fn start(rig: &Rig, options: &str) -> Result<(), String> {
+pub async fn start(rig: &Rig, options: &str) -> Result<(), String> {
     capture_output();
     let line = Vec::from_iter(["start"].into_iter().chain(options.split_whitespace()));
     let CliCommand::Start(args) = parse(&line).unwrap() else { unreachable!() };

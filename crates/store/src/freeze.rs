@@ -50,8 +50,12 @@ impl Freeze {
 
     /// Describes the freeze for operators, with the command that ends it.
     pub fn told(&self, cluster: &ClusterName, now: Timestamp) -> String {
+        self.told_in(TimeZone::UTC, cluster, now)
+    }
+
+    pub fn told_in(&self, zone: TimeZone, cluster: &ClusterName, now: Timestamp) -> String {
         let who = self.attribution.as_deref().or(self.by.as_deref()).unwrap_or("an unknown user");
-        let until = date(&self.until.to_zoned_datetime(TimeZone::UTC), now);
+        let until = date(&self.until.to_zoned_datetime(zone), now);
         let why = self.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         let name = quoted(cluster.as_str());
         format!("{who} froze {cluster} until {until}{why}; to end the freeze: `esdb-rollout thaw --cluster {name}`")

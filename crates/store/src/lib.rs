@@ -8,6 +8,7 @@ use esdb_rollout_core::{codec, domain, event, lease, lifecycle, plan, ports, upd
 use esdb_rollout_views as views;
 
 pub mod admission;
+pub mod calendar;
 pub mod checkpoint;
 pub mod freeze;
 pub mod heartbeats;

@@ -1,6 +1,4 @@
-//! Reads what a cluster's updates have done since a booking was requested, from their releases.
-
-use std::collections::BTreeMap;
+//! Reads what a cluster's updates have done since a request was stored, from their releases.
 
 use futures::{StreamExt, TryStreamExt};
 
@@ -10,39 +8,45 @@ use crate::event::{AdmissionEvent, StoredOrder};
 use crate::ports::{EventLog, ReadError, StoredEvent};
 use crate::reads::{RECENT_UPDATES, UNTIMED, fold_aggregate, read_all, read_recent_admissions};
 use crate::tracked::CONCURRENT_READS;
-use crate::update::follow_up::{RecentUpdate, Summarised};
+use crate::update::admission::Admitted;
+use crate::update::follow_up::RecentUpdate;
 
-/// The updates that a cluster has admitted since a request was stored, oldest first. A history is read only if its update
-/// is active, or was released by an earlier release or by hand.
+/// The updates that a cluster has admitted since a request was stored, after some earlier ones, oldest first. A history
+/// is read only if its update is active, or was released since then by an earlier release or by hand.
 pub async fn admitted_since(
     log: &dyn EventLog,
     cluster: &ClusterName,
     requested: StoredOrder,
-) -> Result<Vec<Summarised>, ReadError> {
-    let mut admitted = Vec::new();
-    let mut summaries = BTreeMap::new();
+) -> Result<Vec<Admitted>, ReadError> {
+    let mut updates: Vec<Admitted> = Vec::new();
     for stored in admissions_since(log, cluster, requested).await? {
+        let order = stored_order(&stored);
         match decode_admission(&stored) {
-            Some(AdmissionEvent::UpdateAdmitted(admission)) => admitted.push(admission.update),
-            Some(AdmissionEvent::UpdateReleased(release)) => _ = summaries.insert(release.update, release.summary),
+            Some(AdmissionEvent::UpdateAdmitted(admission)) => {
+                updates.push(Admitted { id: admission.update, admitted: order, released: None, summary: None });
+            }
+            Some(AdmissionEvent::UpdateReleased(release)) => {
+                if let Some(update) = updates.iter_mut().rfind(|update| update.id == release.update) {
+                    update.released = Some(order);
+                    update.summary = release.summary;
+                }
+            }
             None => {}
         }
     }
 
-    let summarise = |id| {
-        let summary = summaries.remove(&id).flatten();
-        async move {
-            if summary.is_some() {
-                return Ok(Summarised { id, summary });
-            }
-            match fold_aggregate(log, id, UNTIMED).await {
-                Ok(update) => Ok(RecentUpdate { id, update: &update }.summarised()),
-                Err(ReadError::Refused { .. }) => Ok(Summarised { id, summary: None }),
-                Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => Err(error),
-            }
+    let summarise = |admitted: Admitted| async move {
+        if admitted.summary.is_some() || !admitted.outlasts(requested) {
+            return Ok(admitted);
+        }
+        let id = admitted.id;
+        match fold_aggregate(log, id, UNTIMED).await {
+            Ok(update) => Ok(Admitted { summary: RecentUpdate { id, update: &update }.summary(), ..admitted }),
+            Err(ReadError::Denied { .. } | ReadError::Refused { .. }) => Ok(admitted),
+            Err(error @ ReadError::Unavailable { .. }) => Err(error),
         }
     };
-    futures::stream::iter(admitted).map(summarise).buffered(CONCURRENT_READS).try_collect().await
+    futures::stream::iter(updates).map(summarise).buffered(CONCURRENT_READS).try_collect().await
 }
 
 /// Reads further back only while the events are later than the request, so the age of the cluster does not matter.
@@ -52,8 +56,9 @@ async fn admissions_since(
     requested: StoredOrder,
 ) -> Result<Vec<StoredEvent>, ReadError> {
     let mut events = read_recent_admissions(log, cluster, RECENT_UPDATES).await?;
-    while let Some(first) = events.first()
-        && stored_order(first) > requested
+    // The second event may release the update that was active at the request.
+    while let [first, second, ..] = &events[..]
+        && stored_order(second) > requested
     {
         let from = Revision(first.revision.0.saturating_sub(7 * events.len() as u64));
         if from == first.revision {
@@ -65,7 +70,5 @@ async fn admissions_since(
         }
         events = more;
     }
-
-    events.retain(|stored| stored_order(stored) > requested);
     Ok(events)
 }

@@ -1,7 +1,6 @@
 //! Reads updates from the event store, and keeps them current.
 
 use futures::{Stream, StreamExt};
-use jiff::tz::TimeZone;
 
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::PlannedMember;
@@ -127,7 +126,7 @@ impl Tracked {
         let earliest = request.not_before.map_or(now, |start| start.max(now));
         let start = match &request.window {
             Some(window) if !is_open(window, earliest) => next_opening(window, earliest)?,
-            Some(_) | None => earliest.to_zoned_datetime(TimeZone::UTC),
+            Some(_) | None => earliest.to_zoned_datetime(clock.zone()),
         };
         Some(in_words(&start, now))
     }

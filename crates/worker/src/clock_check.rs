@@ -9,7 +9,7 @@ use tokio::sync::Mutex;
 use crate::domain::environment::ClockOffset;
 use crate::domain::ids::ClusterName;
 use crate::domain::time::Moment;
-use crate::event::UpdateRequested;
+use crate::lifecycle::state::State;
 use crate::ports::Clock;
 use crate::survey::{environment, survey_members};
 use crate::update::admission::{Candidate, Time};
@@ -49,9 +49,10 @@ impl ClusterHandle {
 
 impl Shared {
     /// The time at which this worker judges a request. `apply` goes by its own clock, and its plan refuses a wrong one.
-    pub(crate) async fn time_for(&self, request: &UpdateRequested, worker: &Worker, cluster: &ClusterHandle) -> Time {
+    pub(crate) async fn time_for(&self, state: &State, worker: &Worker, cluster: &ClusterHandle) -> Time {
         let clock = &*worker.clock;
-        if !self.scope.is_standing() || !Candidate::depends_on_time(request) {
+        let Some(request) = &state.request else { return clock.wall().into() };
+        if !self.scope.is_standing() || !Candidate::depends_on_time(state, clock.wall()) {
             return clock.wall().into();
         }
 

@@ -8,6 +8,7 @@ use esdb_rollout_core::{codec, domain, event, foreground, lease, lifecycle, plan
 use esdb_rollout_store as store;
 use esdb_rollout_views as views;
 
+mod advance_check;
 mod auto_scaling;
 mod backoff;
 mod clock_check;
@@ -58,6 +59,7 @@ use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet};
 use crate::scope::Scope;
 use crate::store::protection::StoreTerms;
 
+pub use advance_check::check_in_advance;
 pub use cluster_poller::ClusterPoller;
 pub use commands::{AroundNode, Commands, Job, NoCommands, RunResult, Terms, unknown as unknown_command};
 pub use discovery::{StartPoint, advance_checkpoint};

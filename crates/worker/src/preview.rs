@@ -13,9 +13,12 @@ use crate::lifecycle::observed::{Observed, StoreSeen, Survey};
 use crate::plan::{Assessment, ResolvedSpec, Waiver, is_lasting};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::admission::{Purpose, Streams};
+use crate::store::calendar::Calendar;
+use crate::store::tracked::Tracked;
 use crate::survey::{SurveyRequest, environment};
 use crate::update::Update;
 use crate::update::admission::{Candidate, Cause, Verdict};
+use crate::update::follow_up::RecentUpdate;
 
 /// The interval at which the observations are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,11 +43,25 @@ pub struct Preview {
     pub assessment: Assessment,
     /// The survey on which the checks are based.
     pub survey: Survey,
+    /// The resizes that run before a booking. The survey has the types that they will leave.
+    pub preceding: Vec<Tracked>,
+    /// The resizes that are booked after it.
+    pub following: Vec<Tracked>,
+}
+
+/// What is previewed.
+#[derive(Clone, Copy)]
+pub(super) struct Subject<'a> {
+    pub spec: &'a ResolvedSpec,
+    pub request: &'a UpdateRequested,
+    pub waivers: &'a [Waiver],
+    /// The booking that has the request, if that is stored.
+    pub stored: Option<RecentUpdate<'a>>,
 }
 
 /// When a preview ends, although a check may still lack an observation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum PreviewEnd {
+pub(super) enum PreviewEnd {
     /// When a worker would time out.
     SurveyTimeout,
     /// After one survey, as soon as gossip has shown each member's role and version.
@@ -62,7 +79,8 @@ pub async fn preview(
     request: &UpdateRequested,
     waivers: &[Waiver],
 ) -> Preview {
-    preview_until(PreviewEnd::SurveyTimeout, (cluster, neighbours), log, clock, spec, request, waivers).await
+    let subject = Subject { spec, request, waivers, stored: None };
+    Box::pin(preview_until(PreviewEnd::SurveyTimeout, cluster, neighbours, log, clock, subject)).await
 }
 
 /// The reasons for which a request will be rejected whenever it is planned.
@@ -78,8 +96,8 @@ pub async fn lasting_refusals(
     waivers: &[Waiver],
 ) -> Result<Vec<Reason>, String> {
     let neighbours = Neighbours::new();
-    let preview =
-        preview_until(PreviewEnd::MembersObserved, (cluster, &neighbours), log, clock, spec, request, waivers);
+    let subject = Subject { spec, request, waivers, stored: None };
+    let preview = preview_until(PreviewEnd::MembersObserved, cluster, &neighbours, log, clock, subject);
     let Ok(Preview { assessment, survey, .. }) = tokio::time::timeout(LASTING_TIMEOUT, Box::pin(preview)).await else {
         return Err(format!("the nodes or EC2 did not respond within {} s", LASTING_TIMEOUT.as_secs()));
     };
@@ -95,22 +113,30 @@ pub async fn lasting_refusals(
 }
 
 /// Like [`preview`], but returns at `end` at the latest.
-async fn preview_until(
+pub(super) async fn preview_until(
     end: PreviewEnd,
-    (cluster, neighbours): (&ClusterHandle, &Neighbours),
+    cluster: &ClusterHandle,
+    neighbours: &Neighbours,
     log: &dyn EventLog,
     clock: &std::sync::Arc<dyn Clock>,
-    spec: &ResolvedSpec,
-    request: &UpdateRequested,
-    waivers: &[Waiver],
+    Subject { spec, request, waivers, stored }: Subject<'_>,
 ) -> Preview {
+    let mut calendar = Ok(Calendar::default());
+    if end == PreviewEnd::SurveyTimeout && request.starts_after(clock.wall()) {
+        calendar = Calendar::read(&request.cluster, None, log, &**clock).await;
+    }
+    let unread = calendar.as_ref().err().map(not_read);
+    let own = stored.map(|stored| stored.id).or(request.supersedes);
+    let (preceding, following) =
+        calendar.unwrap_or_default().resizes_around(request.not_before.unwrap_or_default(), own);
+
     let mut observations = Observations::default();
     let mut known_restarts = Observations::default();
     let update = Update::default();
     let since = clock.now();
     let requested = spec;
     let mut spec = requested.clone();
-    let for_request = Some(SurveyRequest { request, spec: requested.spec(), stored: None, log });
+    let for_request = Some(SurveyRequest { request, spec: requested.spec(), stored, preceding: &preceding, log });
 
     let check_the_rest = async {
         // No lasting check depends on these.
@@ -120,7 +146,7 @@ async fn preview_until(
         let restarts = known_restarts.load_known_restarts(&request.cluster, log);
         tokio::join!(check_admission(cluster, log, &**clock, requested, request), restarts).0
     };
-    let (AdmissionCheck { refused, ahead, is_booked }, (), ()) = tokio::join!(
+    let (AdmissionCheck { mut refused, ahead, is_booked }, (), ()) = tokio::join!(
         check_the_rest,
         load_earlier_updates(&mut spec, &request.cluster, log, &**clock),
         Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested))
@@ -130,6 +156,8 @@ async fn preview_until(
     if refused.iter().any(|reason| reason.code == reason::STORE_NOT_READ) {
         // One finding is enough for an event store that cannot be read.
         spec = requested.clone();
+    } else {
+        refused.extend(unread);
     }
 
     loop {
@@ -153,7 +181,7 @@ async fn preview_until(
                 }
             };
             if assessment.missing.is_empty() || !survey.reasons.is_empty() || has_ended {
-                return Preview { refused, is_booked, assessment, survey: survey.clone() };
+                return Preview { refused, is_booked, assessment, survey: survey.clone(), preceding, following };
             }
         }
 

@@ -1,7 +1,6 @@
 //! The options that several subcommands share, and the extensions to the parser.
 
 pub(super) mod by_and_why;
-pub(super) mod duration;
 pub(super) mod global;
 pub(super) mod help;
 pub(super) mod hints;
@@ -12,6 +11,7 @@ pub(super) mod parsing;
 mod printed;
 pub mod request;
 pub(super) mod simulator;
+pub(super) mod time;
 pub(super) mod update;
 pub(super) mod worker;
 pub(super) mod yes;

@@ -8,8 +8,8 @@ use clap::error::ErrorKind;
 
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
-use crate::cli::args::duration::duration;
 use crate::cli::args::request::RequestArgs;
+use crate::cli::args::time::duration;
 use crate::cli::output::print::note;
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
@@ -231,7 +231,18 @@ impl OperationArgs {
         superseded: Option<UpdateId>,
         config: &Config,
     ) -> Result<Submission, Failure> {
-        let mut submission = args.read(config)?;
+        self.request_moving(None, args, superseded, config)
+    }
+
+    /// Like [`Self::request`]. A booking that is `moved` takes the place of the document.
+    pub(crate) fn request_moving(
+        &self,
+        moved: Option<Submission>,
+        args: &RequestArgs,
+        superseded: Option<UpdateId>,
+        config: &Config,
+    ) -> Result<Submission, Failure> {
+        let mut submission = args.read(moved, config)?;
         submission.request.supersedes = superseded.or(submission.request.supersedes);
 
         let held_capacity = submission.request.spec.hold_capacity;

@@ -14,17 +14,16 @@ use crate::app::request::{
     DocumentWaivers, Submission, UniqueFields, Waived, document_fields, finalize, from_document, parse_waiver,
 };
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::args::duration::{duration, span};
 use crate::cli::args::operation::strategy_parser;
+use crate::cli::args::time::{duration, moment};
 use crate::cli::args::update::TypedId;
 use crate::config::{Config, text};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::words::list_items;
 use crate::esdb::file;
 use crate::event::window::{check, with_short_names};
-use crate::event::{Gate, OnFailure, OnSilentNode, Operation, Window};
+use crate::event::{Gate, OnFailure, OnSilentNode, Operation, UpdateRequested, Window};
 use crate::plan::waiver_refusal;
-use crate::ports::{Clock, SystemClock};
 
 /// The description of `--from` in the help of `start` and `plan`.
 pub fn from_help() -> String {
@@ -106,7 +105,8 @@ pub struct RequestArgs {
     /// Start only if the plan still has this digest from `plan`
     #[arg(long, value_name = "DIGEST", help_heading = CHECKS)]
     pub plan_digest: Option<String>,
-    /// Replace this booking or active update. It ends first, with every node running
+    /// Replace this booking or active update. It ends first, with every node running. With only --not-before, `start`
+    /// moves the booking, and keeps its options
     #[arg(long, value_name = "ID", value_parser = TypedId::parse)]
     pub supersede: Option<TypedId>,
     /// Waive these preflight checks, for one node or all nodes. Requires --why
@@ -123,60 +123,6 @@ pub struct RequestArgs {
     pub from: Option<PathBuf>,
 }
 
-/// Parses a date and time, followed by a UTC offset or the name of a time zone.
-pub(crate) fn moment(text: &str) -> Result<jiff::Timestamp, String> {
-    let text = text.trim();
-    let (local, zone) = match text.rsplit_once(' ') {
-        Some((local, zone)) => (local.trim_end(), zone),
-        None => (text, ""),
-    };
-    if let Ok(at) = text.parse().or_else(|_| format!("{local}{zone}").parse()) {
-        return Ok(at);
-    }
-
-    // `apply` recognises its unfinished update by the request, which must therefore be the same on every run.
-    if let Some(span) = span(text)
-        && let Ok(at) = SystemClock::start().wall().checked_add(span)
-    {
-        return Err(format!(
-            "a duration would mean another time whenever the command is repeated; {text} from now is {at:.0}"
-        ));
-    }
-
-    if text.parse::<jiff::civil::DateTime>().is_ok() {
-        return Err(invalid_moment("it has no time zone; "));
-    }
-    if let Ok(local) = local.parse::<jiff::civil::DateTime>() {
-        if let Ok(zone) = jiff::tz::TimeZoneDatabase::bundled().get(zone) {
-            let at = zone.to_ambiguous_timestamp(local).unambiguous();
-            return at.map_err(|_| invalid_moment("daylight saving time skips or repeats that time; "));
-        }
-        if zone.starts_with(char::is_alphabetic) {
-            return Err(invalid_moment(&format!("`{zone}` is not an IANA time zone; ")));
-        }
-    }
-
-    let cause = if is_impossible_date(text) {
-        "that date does not exist; "
-    } else if text.ends_with('M') && duration(text).is_ok() {
-        "M could mean minutes or months; "
-    } else {
-        ""
-    };
-    Err(invalid_moment(cause))
-}
-
-fn invalid_moment(cause: &str) -> String {
-    format!("{cause}expected a date, time and zone, as YYYY-MM-DDTHH:MM:SSZ or 'YYYY-MM-DD HH:MM Europe/Madrid'")
-}
-
-/// Whether `text` starts like a date, but with a month or day that the calendar lacks.
-fn is_impossible_date(text: &str) -> bool {
-    let Some(date) = text.get(..10) else { return false };
-    let has_the_form = date.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00";
-    has_the_form && date.parse::<jiff::civil::Date>().is_err()
-}
-
 /// Parses a duration into seconds. The range of a bare number is checked with the rest of the request.
 fn seconds(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
@@ -191,7 +137,7 @@ fn whole_minutes(text: &str) -> Option<u32> {
         return text.parse().ok();
     }
 
-    let length = duration(text).ok()?;
+    let length = duration(&text.to_lowercase()).ok()?;
     let millis = (length.as_secs_f64() * 1000.0).round() as u64;
     if !millis.is_multiple_of(60_000) {
         return None;
@@ -246,13 +192,19 @@ pub(crate) fn word<T: DeserializeOwned + Clone + Send + Sync + 'static>(
 }
 
 impl RequestArgs {
-    /// Reads the `--from` document, and combines it with these options.
+    /// Combines these options with the `--from` document, or with the booking that they move.
     ///
     /// # Errors
     /// The document is unreadable or invalid, or a waiver names a check that cannot be waived.
-    pub(crate) fn read(&self, config: &Config) -> Result<Submission, Failure> {
-        let document = self.from.as_deref().map(read_document).transpose()?;
-        let submission = with_document(self, document, config)?;
+    pub(crate) fn read(&self, moved: Option<Submission>, config: &Config) -> Result<Submission, Failure> {
+        let submission = match moved {
+            Some(Submission { request, waivers, .. }) => {
+                let mut submission = with_options(self, request, DocumentWaivers::default())?;
+                submission.waivers.extend(waivers);
+                submission
+            }
+            None => with_document(self, self.from.as_deref().map(read_document).transpose()?, config)?,
+        };
         match submission.waivers.iter().find_map(waiver_refusal) {
             Some(reason) => Err(Failure::refused(reason).during("nothing was started")),
             None => Ok(submission),
@@ -293,8 +245,14 @@ fn read_document(path: &Path) -> Result<Value, Failure> {
 pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<Submission, Failure> {
     let mut document = document.unwrap_or(json!({}));
     let in_document = DocumentWaivers::take(&mut document)?;
-    let mut request = from_document(args.cluster.as_deref(), document, config)?;
+    with_options(args, from_document(args.cluster.as_deref(), document, config)?, in_document)
+}
 
+fn with_options(
+    args: &RequestArgs,
+    mut request: UpdateRequested,
+    in_document: DocumentWaivers,
+) -> Result<Submission, Failure> {
     if let Some(target) = &args.target_type {
         request.target_instance_type = Some(InstanceType(target.clone()));
     }
@@ -332,7 +290,7 @@ pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Confi
         if args.waive.is_empty() { (&in_document.checks, &request.by) } else { (&args.waive, &args.asked.by) };
     let until = args.waive_until.or(in_document.until);
     let waivers = checks.iter().map(|waived| waived.event(until, by.clone(), request.why.clone())).collect();
-    Ok(Submission { request, waivers })
+    Ok(Submission::new(request, waivers))
 }
 
 #[cfg(test)]
@@ -509,14 +467,14 @@ mod tests {
             "--by",
             "ada",
         ];
-        let submission = args(&line).read(&Config::default()).unwrap();
+        let submission = args(&line).read(None, &Config::default()).unwrap();
         let shown: Vec<(Option<&str>, Option<&str>)> =
             submission.waivers.iter().map(|w| (w.check.as_deref(), w.node.as_ref().map(NodeName::as_str))).collect();
         assert_eq!(shown, [(Some("stopProtection"), Some("esdb-2")), (Some("placementGroup"), None)]);
         assert!(submission.waivers.iter().all(|w| w.answers == Revision(0) && w.why.as_deref() == Some("x")));
         for code in ["votersDiffer", "ownMachine", "nonsense"] {
             let failure =
-                args(&["--cluster", "p", "--waive", code, "--why", "x"]).read(&Config::default()).unwrap_err();
+                args(&["--cluster", "p", "--waive", code, "--why", "x"]).read(None, &Config::default()).unwrap_err();
             assert_eq!(failure.exit(), Exit::Refused, "{code}");
         }
         assert!(CommandLine::read_from(["x", "start", "--waive", "stopProtection"]).is_err(), "--waive needs --why");

@@ -11,8 +11,8 @@ use crate::app::failure::Failure;
 use crate::app::freeze::{lift_freeze, replace_freeze, require_known_cluster};
 use crate::app::names::{cluster_or_only, configured_clusters};
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::args::duration::span;
-use crate::cli::args::request::moment;
+use crate::cli::args::time::moment;
+use crate::cli::args::time::span;
 use crate::cli::output::print::note;
 use crate::cli::queries::freezes::warn_unreadable;
 use crate::config::Config;
@@ -88,7 +88,7 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
     if let Some(previous) = &shortened {
         warn_of_shortening(&cluster, previous);
     }
-    note(&plain(&freeze.told(&cluster, clock.wall())));
+    note(&plain(&freeze.told_in(clock.zone(), &cluster, clock.wall())));
     booking_lines(&cluster, None, log, clock).await.iter().for_each(|line| note(line));
     Ok(Exit::Completed)
 }

@@ -7,6 +7,7 @@ use futures::StreamExt;
 use jiff::Timestamp;
 
 use crate::app::admissions::DELETED_MAX;
+use crate::app::bookings::{self, Forecast};
 use crate::app::failure::{Failure, skip_unreadable};
 use crate::app::names::cluster_named;
 use crate::app::poll::ClusterClients;
@@ -25,12 +26,14 @@ use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::EARLIER_DATA_LOSS;
 use crate::domain::words::count;
+use crate::event::window::date;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::admission::superseding_update;
 use crate::store::reads::read_recent_admissions;
 use crate::store::status::{Intervals, SEARCHED_FOR_A_RETRY, StatusReader, is_denied_in_time};
 use crate::store::tracked::{Tracked, concurrently, read_many};
+use crate::store::waiting::bookings_among;
 use crate::views::notice::{Notice, Severity};
 use crate::views::progress::Progress;
 use crate::views::screen::{Form, Screen, Text, ago};
@@ -44,8 +47,8 @@ const CONCURRENT_CLUSTERS: usize = 6;
 /// Options of `list`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Updates that need attention are listed below the table, with the reason. So are the start times of scheduled updates,
-and active change freezes.
+A cluster's bookings come first, in the order of their start. Below the table are the updates that need attention, with
+the reason, the bookings that will be delayed or rejected, and active change freezes.
 
 The list includes the requests that no worker has picked up yet, and those of the latest requests that were rejected.
 Use `status ID` for older ones.
@@ -105,6 +108,14 @@ pub async fn execute(
         }
     }
 
+    let mut forecasts = Vec::new();
+    for cluster in &clusters {
+        match bookings::forecasts(cluster, unassigned, None, log, clock).await {
+            Ok(of_cluster) => forecasts.extend(of_cluster),
+            Err(error) => listed.skip(error, format!("what will become of the bookings of {cluster}"))?,
+        }
+    }
+
     let has_no_updates = accounts.is_empty() && !listed.is_incomplete;
     let unknown = match &clusters[..] {
         [cluster] if has_no_updates => unknown_cluster(log, clock, config, cluster).await?,
@@ -130,7 +141,7 @@ pub async fn execute(
             note_each(scheduled_events(log, clock, &clusters).await);
         }
         Output::Table => {
-            let mut screen = screen(&accounts, form(), clock.wall());
+            let mut screen = screen(&accounts, &forecasts, form(), clock.wall());
             screen.push_all(freezes.lines(clock.wall()));
             ignore_broken_pipe(print_screen(&screen))?;
             note_each(scheduled_events(log, clock, &clusters).await);
@@ -170,8 +181,8 @@ struct UpdateList {
 }
 
 impl UpdateList {
-    /// Adds a cluster's updates, newest first: unassigned requests, then the request that supersedes the active update,
-    /// then the admitted updates.
+    /// Adds a cluster's updates, its bookings by start time, and then, newest first, the other unassigned requests, the
+    /// request that supersedes the active update, and the admitted updates.
     async fn add(
         &mut self,
         cluster: &ClusterName,
@@ -195,7 +206,10 @@ impl UpdateList {
         let is_unassigned = |request: &&Tracked| {
             request.is_for(cluster) && superseding != Some(request.update) && !ever.contains(&request.update)
         };
-        self.updates.extend(unassigned.iter().rev().filter(is_unassigned).take(limit).cloned());
+        let (booked, queued): (Vec<_>, Vec<_>) =
+            unassigned.iter().rev().filter(is_unassigned).cloned().partition(|request| request.booking().is_some());
+        self.updates.extend(bookings_among(booked).into_iter().take(limit.saturating_sub(queued.len())));
+        self.updates.extend(queued.into_iter().take(limit));
         self.is_cut |= unassigned.iter().filter(is_unassigned).count() > limit || ever.len() >= admissions_max;
 
         let admitted = ever.into_iter().rev().filter(|update| superseding != Some(*update));
@@ -286,7 +300,9 @@ impl UpdateList {
 /// Inserts an update among those of its cluster, keeping them ordered newest first.
 fn insert(update: UpdateStatus, accounts: &mut Vec<UpdateStatus>) {
     let same_cluster = |other: &UpdateStatus| other.progress.cluster == update.progress.cluster;
-    let is_earlier = |other: &UpdateStatus| other.progress.requested_at < update.progress.requested_at;
+    let is_earlier = |other: &UpdateStatus| {
+        !other.progress.is_booking() && other.progress.requested_at < update.progress.requested_at
+    };
 
     if let Some(first_earlier) = accounts.iter().position(|other| same_cluster(other) && is_earlier(other)) {
         accounts.insert(first_earlier, update);
@@ -299,8 +315,11 @@ fn insert(update: UpdateStatus, accounts: &mut Vec<UpdateStatus>) {
 
 /// Formats the state column, which also shows an unfinished rollback or cancellation, and the number of warnings. A
 /// terminal also gets the use of a fallback type.
-fn state(update: &Progress, form: Form) -> String {
+fn state(update: &Progress, forecast: Option<&Forecast>, form: Form) -> String {
     let mut parts = vec![update.state_word().to_owned()];
+    if forecast.is_some_and(|forecast| forecast.is_void) {
+        parts.push("will be rejected".to_owned());
+    }
     if update.state() != UpdateState::Cancelled && update.waiting.is_some() {
         if update.cancelling {
             parts.push("cancelling".to_owned());
@@ -318,21 +337,22 @@ fn state(update: &Progress, form: Form) -> String {
 }
 
 /// The table, and below it the updates that need attention.
-pub(crate) fn screen(accounts: &[UpdateStatus], form: Form, now: Timestamp) -> Screen {
-    let updates = accounts.iter().map(|account| &account.progress);
+pub(crate) fn screen(accounts: &[UpdateStatus], forecasts: &[Forecast], form: Form, now: Timestamp) -> Screen {
+    let forecast =
+        |account: &UpdateStatus| forecasts.iter().find(|known| known.tracked.update == account.progress.update);
     let mut screen = match form {
         Form::Full => Screen::of_table(
             &["ID", "CLUSTER", "STATE", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"],
-            updates.map(full_row),
+            accounts.iter().map(|account| full_row(&account.progress, forecast(account))),
         ),
         Form::Short => Screen::of_table(
             &["ID", "CLUSTER", "OPERATION", "STATE", "WHEN", "BY"],
-            updates.map(|update| short_row(update, now)),
+            accounts.iter().map(|account| short_row(account, forecast(account), now)),
         ),
     };
 
     for account in accounts {
-        for (n, line) in attention_lines(account, form, now).into_iter().enumerate() {
+        for (n, line) in attention_lines(account, forecast(account), form, now).into_iter().enumerate() {
             // A pipe gets the id on every line, for `grep`.
             let label =
                 if n > 0 && form == Form::Short { "  ".into() } else { Text::id(account.progress.update).then(": ") };
@@ -344,10 +364,17 @@ pub(crate) fn screen(accounts: &[UpdateStatus], form: Form, now: Timestamp) -> S
 
 /// An update's lines below the table: its start time, its task's failure, its alerts, any unreviewed data loss, and
 /// the next steps.
-fn attention_lines(account: &UpdateStatus, form: Form, now: Timestamp) -> Vec<Text> {
+fn attention_lines(account: &UpdateStatus, forecast: Option<&Forecast>, form: Form, now: Timestamp) -> Vec<Text> {
     let mut lines = Vec::new();
+    if let Some(Forecast { notice, .. }) = forecast
+        && notice.severity != Severity::Info
+    {
+        lines.push(notice.advice(now).into());
+    }
+    // A terminal has a booking's start time in the table.
     if account.progress.state() == UpdateState::Scheduled
         && let Some(why) = &account.progress.waiting
+        && (form == Form::Full || account.start_time().is_none() || why.remedy.is_some())
     {
         lines.push(why.text());
     }
@@ -364,11 +391,11 @@ fn attention_lines(account: &UpdateStatus, form: Form, now: Timestamp) -> Vec<Te
     lines
 }
 
-fn full_row(update: &Progress) -> Vec<Text> {
+fn full_row(update: &Progress, forecast: Option<&Forecast>) -> Vec<Text> {
     vec![
         Text::id(update.update),
         update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
-        state(update, Form::Full).into(),
+        state(update, forecast, Form::Full).into(),
         update.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default().into(),
         short_seconds(update.seconds).into(),
         Text::quoted(update.by.as_deref().unwrap_or_default()),
@@ -377,13 +404,18 @@ fn full_row(update: &Progress) -> Vec<Text> {
     ]
 }
 
-fn short_row(update: &Progress, now: Timestamp) -> Vec<Text> {
+fn short_row(account: &UpdateStatus, forecast: Option<&Forecast>, now: Timestamp) -> Vec<Text> {
+    let update = &account.progress;
+    let when = match account.start_time() {
+        Some(start) if update.is_booking() => date(start, now),
+        Some(_) | None => update.requested_at.map(|at| ago(at, now)).unwrap_or_default(),
+    };
     vec![
         Text::id(update.update),
         update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
         update.what().into(),
-        state(update, Form::Short).into(),
-        update.requested_at.map(|at| ago(at, now)).unwrap_or_default().into(),
+        state(update, forecast, Form::Short).into(),
+        when.into(),
         Text::quoted(update.by.as_deref().unwrap_or_default()),
     ]
 }

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use crate::app::append::append_event;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
-use crate::cli::args::duration::duration;
+use crate::cli::args::time::duration;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, print};

@@ -9,10 +9,10 @@ use clap::Args;
 
 use self::display::RehearsalDisplay;
 use crate::app::failure::Failure;
-use crate::cli::args::duration::duration;
 use crate::cli::args::operation::{OperationArgs, SafeguardArgs, strategy_parser};
 use crate::cli::args::request::word;
 use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
+use crate::cli::args::time::duration;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::format::Output;

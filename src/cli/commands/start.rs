@@ -12,18 +12,17 @@ use crate::app::failure::Failure;
 use crate::app::missing_worker::missing_worker;
 use crate::app::planned_later::{is_planned_later, lasting_refusals};
 use crate::app::request::Submission;
-use crate::app::submit::{NotSubmitted, submit};
+use crate::app::submit::{NotSubmitted, SeenCluster, seen_types, submit};
 use crate::app::unfinished::Replacement;
 use crate::app::validation::KnownCommands;
 use crate::app::waiting_requests::is_initialized;
-use crate::cli::args::duration::duration;
 use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::output::json_help;
 use crate::cli::args::request::{RequestArgs, from_help};
+use crate::cli::args::time::duration;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::{Delays, announce_after_response, not_submitted, report_response};
 use crate::cli::follow::{Follow, follow};
-use crate::cli::named;
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::print::{note, print};
@@ -31,8 +30,9 @@ use crate::cli::output::status::show_status;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::require_consent;
 use crate::cli::queries::heard::reader;
+use crate::cli::queries::moved_booking::{read_submission, refuse_if_outdated};
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::ids::{ClusterName, NodeTypes, UpdateId};
 use crate::event::UpdateRequested;
 use crate::event::window::{is_open, next_opening};
 use crate::exit::{self, Exit};
@@ -57,8 +57,10 @@ A cluster runs one update at a time. To replace the active update, use --superse
 `cancel`, and then the new one starts.
 
 With --not-before or --start-within, the request is a booking. It blocks nothing while it waits for its time or for a
-busy cluster. It is rejected if it would overwrite a resize that was requested after it, so book in time order. An equal
-booking is refused, and so is a --not-before that passed over 15 minutes ago, or longer ago than --start-within.
+busy cluster. It is rejected if it would undo an unplanned change. An equal booking is refused, and so is a --not-before
+that passed over 15 minutes ago, or longer ago than --start-within. Any other request waits a day for a worker.
+
+To move a booking with all its options, give only --supersede ID and --not-before.
 
 For a booking, and with --supersede, an unsuitable type, instance or server version is refused at once, if this machine
 can reach the nodes and EC2.
@@ -109,14 +111,16 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     polls: &ClusterPolls<'_>,
 ) -> Result<Exit, Failure> {
     let ClusterPolls { config, clients, clock } = *polls;
-    let superseded = named::superseded(&args.request, config, log, clock).await?;
-    let submission = args.operation.request(&args.request, superseded, config)?;
+    let (submission, moved) = Box::pin(read_submission(&args.request, &args.operation, config, log, clock)).await?;
     let commands = KnownCommands::of_client(config);
     let cluster = submission.request.cluster.clone();
 
     let mut initialized = true;
     let prepare = async {
-        check_against_the_cluster(&submission, &commands, connect, log, clock).await?;
+        let types = check_against_the_cluster(&submission, &commands, connect, log, clock).await?;
+        if let Some(moved) = &moved {
+            refuse_if_outdated(moved, &types, log, clock).await?;
+        }
         note_unknown_cluster(&cluster, config, log, clock).await;
         if let Some(clients) = clients {
             require_consent(log, config, clients, keyboard).await?;
@@ -127,19 +131,20 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
         if let Some(check) = past_start(&submission.request, clock.wall()) {
             note(&format!("warning: {}", check.found));
         }
-        Ok(seen)
+        Ok(SeenCluster { types, ..seen })
     };
     let submitted = Box::pin(submit(None, &submission, &commands, prepare, log, clock)).await;
     let update = submitted.map_err(|error| not_submitted(error, &submission.request))?.update;
 
-    let mut delays = Delays { start: not_yet(&submission.request, clock.wall()), freeze: None };
+    let mut delays = Delays { start: not_yet(&submission.request, clock.wall(), clock.zone()), freeze: None };
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }
     if let Ok(Some(freeze)) = frozen(log, &cluster, clock.wall()).await
         && !submission.request.starts_after(freeze.until)
     {
-        delays.freeze = Some(plain(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall()))));
+        let told = freeze.told_in(clock.zone(), &cluster, clock.wall());
+        delays.freeze = Some(plain(&format!("no node will be updated yet: {told}")));
     }
 
     // What a rejected request would have done to the bookings does not matter.
@@ -198,22 +203,25 @@ fn note_window_that_blocks(update: UpdateId, request: &UpdateRequested, now: Tim
     )));
 }
 
-/// Refuses a request that a worker would plan too late for its author to correct it, and then reject.
+/// Refuses a request that a worker would plan too late for its author to correct it, and then reject. Returns the
+/// nodes' types, if it has seen them.
 async fn check_against_the_cluster<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Clock>), String>>>(
     submission: &Submission,
     commands: &KnownCommands,
     connect: impl FnOnce(ClusterName) -> Access,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<(), NotSubmitted> {
+) -> Result<NodeTypes, NotSubmitted> {
     let request = &submission.request;
     if !is_planned_later(request, clock) {
-        return Ok(());
+        return Ok(NodeTypes::new());
     }
 
-    let checked = match connect(request.cluster.clone()).await {
-        Ok((handle, clock)) => lasting_refusals(submission, commands, &handle, log, &clock).await,
-        Err(error) => Err(error),
+    let (checked, types) = match connect(request.cluster.clone()).await {
+        Ok((handle, clock)) => {
+            tokio::join!(lasting_refusals(submission, commands, &handle, log, &clock), seen_types(&handle, request))
+        }
+        Err(error) => (Err(error), NodeTypes::new()),
     };
     match checked {
         Ok(reasons) if !reasons.is_empty() => return Err(NotSubmitted::Refused(reasons)),
@@ -226,7 +234,7 @@ async fn check_against_the_cluster<Access: Future<Output = Result<(ClusterHandle
             note(&plain(&format!("the request was not checked against the cluster ({error}); {risk}")));
         }
     }
-    Ok(())
+    Ok(types)
 }
 
 async fn note_unknown_cluster(cluster: &ClusterName, config: &Config, log: &dyn EventLog, clock: &dyn Clock) {

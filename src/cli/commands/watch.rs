@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::app::failure::Failure;
-use crate::cli::args::duration::duration;
 use crate::cli::args::output::json_help;
+use crate::cli::args::time::duration;
 use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
 use crate::cli::follow::{Follow, follow};
 use crate::cli::named::Selection;

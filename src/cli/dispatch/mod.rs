@@ -28,7 +28,7 @@ use crate::cli::commands::{
     admin_commands, apply, completions, doctor, freeze, history, list, nodes, notify, plan, policy, probe, projections,
     rehearse, report, setup, sim, start, status, steer, watch, worker,
 };
-use crate::cli::named::{self, Selection};
+use crate::cli::named::Selection;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::log_format::LogFormat;
 use crate::cli::output::print::{form, note};
@@ -37,6 +37,7 @@ use crate::cli::output::{console, log_lines};
 use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::{confirm, require_consent};
+use crate::cli::queries::moved_booking::read_submission;
 use crate::cli::queries::{other_names, permissions};
 use crate::cli::service;
 use crate::cli::wire::write_guard::WriteGuard;
@@ -82,7 +83,11 @@ pub(super) async fn execute(
     }
     let config = &if runs_without_configuration(&command) { Config::default() } else { configuration(&global)? };
 
-    let clock = SystemClock::start();
+    let mut clock = SystemClock::start();
+    // A worker's texts are read elsewhere.
+    if form() == Form::Short && !matches!(command, CliCommand::Worker { .. }) {
+        clock = clock.in_zone(jiff::tz::TimeZone::system());
+    }
     // The connection is opened lazily, because some subcommands do not need it.
     let connection = OnceCell::new();
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
@@ -236,8 +241,7 @@ async fn show_plan(
     log: &EventStoreLog,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
-    let superseded = named::superseded(&args.request, config, log, &clock).await?;
-    let submission = args.operation.request(&args.request, superseded, config)?;
+    let (submission, _) = Box::pin(read_submission(&args.request, &args.operation, config, log, &clock)).await?;
     let spec = &submission.request.spec;
     let name = submission.request.cluster.clone();
     let cluster = plan::cluster_of(&submission, config)?;
@@ -324,7 +328,8 @@ async fn run_worker(
     }
     let notifier = notifier(notify, &mut worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
-    tokio::spawn(alert_for_bookings(worker.clone(), config.scope(), notifier.addressees.clone()));
+    tokio::spawn(alert_for_bookings(worker.clone(), commands.clone(), config.scope(), notifier.addressees.clone()));
+    let exit_alert = crate::notify::ExitAlert::new(worker.clone(), &notifier.addressees);
     let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
 
     let lacking_consent = async {
@@ -345,6 +350,11 @@ async fn run_worker(
     };
 
     end.send_replace(true);
+    if let Err(failure) = &ended
+        && failure.exit() == Exit::Unreachable
+    {
+        exit_alert.send(&failure.to_string()).await;
+    }
     if let Ok(Exit::Completed) = ended {
         // The next worker delivers any notifications that are still pending.
         let _ = tokio::time::timeout(NOTIFY_FLUSH_TIMEOUT, notifying).await;

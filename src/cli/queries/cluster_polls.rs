@@ -37,7 +37,7 @@ impl ClusterPolls<'_> {
 
     pub(crate) async fn see(&self, name: &ClusterName) -> SeenCluster {
         let (members, terms) = tokio::join!(self.members(name), store_terms(self.config, self.clients, name));
-        SeenCluster { members, terms }
+        SeenCluster { members, types: Default::default(), terms }
     }
 
     /// The addresses of a cluster's members. Empty if this machine cannot ask its nodes.

@@ -7,6 +7,7 @@ pub(super) mod freezes;
 pub mod heard;
 pub(super) mod kept_nodes;
 pub(super) mod membership;
+pub(super) mod moved_booking;
 pub(super) mod other_names;
 pub(super) mod permissions;
 pub(super) mod read_only;

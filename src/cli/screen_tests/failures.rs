@@ -197,7 +197,7 @@ fn a_data_loss_outlasts_a_retry_that_has_skipped_its_node() {
     assert!(text.contains("LOST ITS DATA") && text.contains("find out why the data volume"), "{text}");
     assert!(!text.contains("esdb-rollout retry"), "{text}");
 
-    let listed = list::screen(&[account], Form::Short, START).to_string();
+    let listed = list::screen(&[account], &[], Form::Short, START).to_string();
     assert!(listed.contains("LOST ITS DATA") && listed.contains("--waive earlierDataLoss"), "{listed}");
 }
 

@@ -27,7 +27,7 @@ function bookingWarning(/** @type {Booking} */ { warning }) {
   if (!warning) return undefined;
   // The notice has the freeze's end in UTC, and the page has it above in the local time zone.
   if (warning.code === 'frozen') return 'It is delayed until the freeze ends.';
-  const advice = warning.code === 'overwritesLaterResize' ? ' To keep it, cancel it and book it again.' : '';
+  const advice = warning.code.startsWith('overwritesLater') ? ' To keep it, cancel it and book it again.' : '';
   return sentence(warning.message) + advice;
 }
 

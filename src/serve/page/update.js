@@ -51,7 +51,7 @@ function lead(/** @type {Update} */ update, /** @type {Update['waiting']} */ wai
   if (waiting && waiting.code !== 'frozen') {
     const { notBefore, waitingNumbers } = update;
     const isScheduled = waiting.code === 'notBefore' && notBefore;
-    const detail = isScheduled ? `scheduled to start on ${dayAndTime(notBefore)}` : waiting.detail;
+    const detail = isScheduled ? `booked to start on ${dayAndTime(notBefore)}` : waiting.detail;
     parts.push(sentence(waitingNumbers ? `${detail} (${waitingNumbers})` : detail));
   }
   if (update.upcomingApproval && !isFailing(update)) parts.push(update.upcomingApproval);

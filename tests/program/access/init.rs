@@ -38,7 +38,7 @@ fn init_restores_what_a_soft_delete_has_hidden_and_reports_only_what_it_reads_ba
     let booking = shell(&fixture, "esdb-rollout start --strategy restart --not-before 2099-01-03T02:00:00Z", 0, &[]);
     fixture.write_stream(CHECKPOINT, Write::Delete);
     shell(&fixture, INIT, 0, &["already initialised"]);
-    shell(&fixture, "esdb-rollout list", 0, &[&first_line(&booking), "scheduled"]);
+    shell(&fixture, "esdb-rollout list", 0, &[&first_line(&booking), "booked"]);
 
     // This hides the next record too.
     append(&fixture, &format!("$${RECORD}"), "$metadata", &json!({ "$tb": 1000 }));

@@ -48,3 +48,19 @@ async fn another_signal_leaves_the_booking_and_the_same_command_runs_only_that()
     assert_eq!(fixture.updates().await, [fixture.rig.update]);
     fixture.assert_completed().await;
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+async fn the_same_command_continues_its_update_the_next_day_while_a_voter_is_down() {
+    for id in ["", " --id 6f1c2a34-0000-4000-8000-000000000001"] {
+        let mut fixture = Fixture::new(vec![]).await;
+        let options = format!("--target-type m6i.xlarge --yes --not-before 2026-01-01T00:03:00Z{id}");
+        let process = book(&mut fixture, &options).await;
+        fixture.rig.until("InstanceStopped", 2).await;
+        drop(process);
+        sleep(Duration::from_hours(25)).await;
+
+        assert_eq!(fixture.apply(&options).result().await, Ok(Exit::Completed));
+        assert_eq!(fixture.updates().await, [fixture.rig.update]);
+    }
+}

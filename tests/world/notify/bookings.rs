@@ -13,12 +13,17 @@ use super::*;
 /// Starts a worker, whose channel for alerts has this receiver.
 fn standing_worker(rig: &Rig, number: u128, receiver: Arc<dyn Receiver>) -> Process {
     let name = format!("w{number}");
-    let channel = Addressee { on: [Occasion::NeedsPerson].into(), ..addressee("pager", receiver) };
+    let channel = Addressee { on: [Occasion::NeedsPerson, Occasion::Ended].into(), ..addressee("pager", receiver) };
     let mut process = Process::start(rig, &name, number, |_| vec![channel.clone()]);
 
     let mut worker = rig.worker(number);
     worker.writer.worker = WorkerName(name);
-    process.parts.spawn(alert_for_bookings(worker, Scope::new(["prod".into()], 1), vec![channel]));
+    process.parts.spawn(alert_for_bookings(
+        worker,
+        Arc::new(esdb_rollout::worker::NoCommands),
+        Scope::new(["prod".into()], 1),
+        vec![channel],
+    ));
     process
 }
 
@@ -28,23 +33,30 @@ async fn submit(rig: &Rig, number: u128, request: UpdateRequested) -> Rig {
     rig
 }
 
+/// It is due at once, so no alert precedes its start time.
+fn waiting(target: &str, limit: Duration) -> UpdateRequested {
+    let mut request = request(target);
+    request.spec.start_within_seconds = Some(limit.as_secs_f64());
+    request
+}
+
 fn booked(target: &str) -> UpdateRequested {
     UpdateRequested { not_before: "2026-01-01T00:10:00Z".parse().ok(), ..request(target) }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_booking_that_an_emergency_has_voided_alerts_once_although_the_first_delivery_fails() {
+async fn a_rejected_booking_alerts_once_although_the_first_delivery_fails() {
     let rig = Rig::new(quick_world(71));
     let mailbox = Mailbox::default();
     let receiver = Arc::new(FailsAtFirst { failures_left: AtomicUsize::new(1), mailbox: mailbox.clone() });
     let _workers = [0, 1].map(|number| standing_worker(&rig, number, receiver.clone()));
 
-    let monday = submit(&rig, 1, booked("m6i.large")).await;
-    submit(&rig, 2, request("m6i.2xlarge")).await;
-    monday.until_end(LIMIT).await.assert_verdict("rejected");
+    let mut request = waiting("m6i.xlarge", LIMIT);
+    request.spec.only_from = Some(vec!["m6i.2xlarge".into()]);
+    submit(&rig, 1, request).await.until_end(LIMIT).await.assert_verdict("rejected");
     sleep(Duration::from_mins(15)).await;
 
-    assert_eq!(mailbox.codes(), ["overwritesLaterResize"], "{}", mailbox.shown());
+    assert_eq!(mailbox.codes(), ["typeNotExpected"], "{}", mailbox.shown());
     assert_eq!(mailbox.messages()[0].incident, Some(Incident::Trigger));
 }
 
@@ -59,15 +71,13 @@ async fn a_late_booking_alerts_once_with_the_cause_and_again_at_its_limit() {
     let gated =
         UpdateRequested { gates: serde_json::from_value(json!(["afterFirst"])).unwrap(), ..request("m6i.xlarge") };
     submit(&rig, 1, gated).await.until("ApprovalAwaited", 1).await;
-    let mut request = booked("m6i.2xlarge");
-    request.spec.start_within_seconds = Some(80.0 * 60.0);
-    let booking = submit(&rig, 2, request).await;
+    let booking = submit(&rig, 2, waiting("m6i.2xlarge", Duration::from_mins(80))).await;
     let codes = || {
         let about_it = mailbox.messages().into_iter().filter(|message| message.update == booking.update);
         Vec::from_iter(about_it.filter_map(|message| message.code))
     };
 
-    sleep(Duration::from_mins(65)).await;
+    sleep(Duration::from_mins(55)).await;
     assert!(codes().is_empty(), "{}", mailbox.shown());
     sleep(Duration::from_mins(10)).await;
     assert_eq!(codes(), ["clusterBusy"], "{}", mailbox.shown());
@@ -76,6 +86,8 @@ async fn a_late_booking_alerts_once_with_the_cause_and_again_at_its_limit() {
     let _second = standing_worker(&rig, 1, receiver);
     sleep(Duration::from_mins(25)).await;
     assert_eq!(codes(), ["clusterBusy", "startMissed"], "{}", mailbox.shown());
+    let found = mailbox.messages().pop().unwrap().found.unwrap();
+    assert!(found.ends_with(&format!("update {} has not ended", Uuid::from_u128(1))), "{found}");
 }
 
 /// A clock that is two days ahead.

@@ -3,9 +3,9 @@
 pub mod access;
 mod lenient;
 mod limits;
-mod members;
 mod origin;
 mod request;
+mod request_metadata;
 #[cfg(test)]
 mod schema;
 mod shorten;
@@ -26,11 +26,11 @@ use crate::ports::{NewEvent, Position, StoredEvent};
 
 pub use lenient::read_meant;
 pub use limits::{check_readable, parse_data, parse_metadata};
-pub use members::put_members;
-use members::read_members;
 use origin::put_origin;
 pub use origin::{add_origin, has_origin, read_origin};
 pub use request::ParsedRequest;
+pub use request_metadata::{put_members, put_retries_planned, put_types};
+use request_metadata::{read_members, read_retries_planned, read_types};
 
 /// The UUIDv5 namespace of derived event IDs.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0001);
@@ -277,8 +277,12 @@ pub fn decode(stored: &StoredEvent, seen: Moment) -> Recorded {
     if recorded.request().is_some()
         && let Ok(parsed) = ParsedRequest::read(stored.data.clone())
     {
-        let members = read_members(&stored.metadata);
-        recorded.request_extras = RequestExtras { unused_fields: parsed.unused, members };
+        recorded.request_extras = RequestExtras {
+            unused_fields: parsed.unused,
+            members: read_members(&stored.metadata),
+            types: read_types(&stored.metadata),
+            retries_planned: read_retries_planned(&stored.metadata),
+        };
     }
     recorded
 }

@@ -236,6 +236,9 @@ impl std::str::FromStr for Address {
     }
 }
 
+/// An instance type for each of some nodes.
+pub type NodeTypes = std::collections::BTreeMap<NodeName, InstanceType>;
+
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;

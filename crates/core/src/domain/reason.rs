@@ -375,6 +375,7 @@ reasons! {
     NO_INSTANCE = "noInstance",
     ONE_INSTANCE_TWO_NODES = "oneInstanceTwoNodes",
     OTHER_NAME = "otherName",
+    OVERWRITES_LATER_COMMAND = "overwritesLaterCommand",
     OVERWRITES_LATER_RESIZE = "overwritesLaterResize",
     PLACEMENT_GROUP = "placementGroup",
     PLANNED = "planned",

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::stored::stored;
+use crate::event::Run;
 
 /// An event of a cluster's admission stream.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -42,17 +43,31 @@ stored! {
         update: UpdateId,
         /// The findings that bind the next update, including those of earlier ones. Absent if the update had no plan.
         unreviewed?: Unreviewed,
-        /// What the cluster's bookings need to know about the update. Absent if its history was already deleted.
+        /// What the cluster's waiting requests need to know about the update. Absent if its history was already deleted.
         summary?: UpdateSummary,
     }
 
-    /// When an update was requested, and what it did to the instance types.
+    /// When an update was requested, and what it changed.
     #[derive(Eq)]
     struct UpdateSummary {
         /// The place of its request.
         requested: StoredOrder,
-        /// The nodes that it resized, or found with the type that it requested.
+        /// Whether its start time was still to come then, or it retries such a request.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        planned: bool,
+        /// The nodes that it selected for a resize, or found with the type that it requested.
         resized: Vec<ResizedNode>,
+        /// The command that it ran.
+        ran?: Box<RanCommand>,
+    }
+
+    /// A command, and where it has run.
+    #[derive(Eq)]
+    struct RanCommand {
+        /// The command with its arguments.
+        run: Run,
+        /// The nodes that were selected for it.
+        nodes: Vec<NodeName>,
     }
 
     /// A node's instance type before and after a resize.

@@ -161,6 +161,11 @@ impl UpdateRequested {
         self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
     }
 
+    /// Whether the request gives `node` a target type.
+    pub fn resizes(&self, node: &NodeName) -> bool {
+        self.selects(node) && self.wanted_type(node).is_some()
+    }
+
     /// The request without the fields that change between two runs of the same command, and without its conditions.
     pub fn comparable(&self) -> Self {
         let spec = self.spec.without_conditions();

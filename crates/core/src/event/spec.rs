@@ -57,7 +57,7 @@ stored! {
         /// The request is rejected if a node that it would change has none of these instance types.
         only_from?: Vec<InstanceType>,
         /// Wait for a busy cluster. The request is rejected unless a worker is assigned within this many seconds of
-        /// `notBefore` or of the request, whichever is later. With only `notBefore`, the limit is a day.
+        /// `notBefore`, or else of the request. Without this field, the limit is a day.
         start_within_seconds?: f64,
     }
 }

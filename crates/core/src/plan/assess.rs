@@ -67,6 +67,19 @@ impl Assessment {
         })
     }
 
+    /// Why a worker would reject the request, if it observed no more than this.
+    pub fn refusals(&self) -> Vec<Reason> {
+        if !self.reasons.is_empty() || self.missing.is_empty() {
+            return self.reasons.clone();
+        }
+        vec![Reason::of(
+            Code::CLUSTER_NOT_OBSERVABLE,
+            self.missing.join(", "),
+            "a response from every expected member, and its instance's state from EC2",
+            "repair the cluster or the network connection to it, and try again",
+        )]
+    }
+
     pub(crate) fn into_planning(self) -> Planning {
         if !self.reasons.is_empty() {
             return Planning::Refused(self.reasons);

@@ -1,5 +1,7 @@
 //! The clock port. It only reads the time: the worker sleeps with `tokio::time`, which a simulation can pause.
 
+use jiff::tz::TimeZone;
+
 use crate::domain::time::Moment;
 
 /// A source of monotonic and wall-clock time.
@@ -15,6 +17,10 @@ pub trait Clock: Send + Sync {
     ///   baseline;
     /// - detecting a machine suspend, or a clock that differs from those of AWS and the nodes.
     fn wall(&self) -> jiff::Timestamp;
+    /// The time zone in which a start time or the end of a freeze is shown. What is stored or sent is always in UTC.
+    fn zone(&self) -> TimeZone {
+        TimeZone::UTC
+    }
 }
 
 /// The system clock. Elapsed time comes from tokio's clock, so pausing the runtime pauses it too.
@@ -23,21 +29,31 @@ pub struct SystemClock {
     start: tokio::time::Instant,
     /// A fixed wall-clock time for `start`. If `None`, the system's wall clock is read, including any adjustments.
     wall_at_start: Option<jiff::Timestamp>,
+    zone: TimeZone,
 }
 
 impl SystemClock {
     /// Creates a clock that starts at zero and uses the system's wall clock.
     pub fn start() -> Self {
-        Self { start: tokio::time::Instant::now(), wall_at_start: None }
+        Self { start: tokio::time::Instant::now(), wall_at_start: None, zone: TimeZone::UTC }
     }
 
     /// Creates a clock that starts at zero, with its wall clock set to `wall`.
     pub fn start_at(wall: jiff::Timestamp) -> Self {
-        Self { start: tokio::time::Instant::now(), wall_at_start: Some(wall) }
+        Self { wall_at_start: Some(wall), ..Self::start() }
+    }
+
+    #[must_use]
+    pub fn in_zone(self, zone: TimeZone) -> Self {
+        Self { zone, ..self }
     }
 }
 
 impl Clock for SystemClock {
+    fn zone(&self) -> TimeZone {
+        self.zone.clone()
+    }
+
     fn now(&self) -> Moment {
         Moment(self.start.elapsed())
     }

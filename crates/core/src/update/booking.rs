@@ -1,19 +1,19 @@
 //! Bookings: requests that wait before they are admitted, for their start time or for a busy cluster.
 //!
 //! A booking holds neither its cluster nor a worker's slot, so anything may happen before it is due. Two rules keep an
-//! outdated one from running: it has a time limit, and it overwrites no resize that was requested after it.
+//! outdated one from running: it has a time limit, and it undoes no [unplanned change](LaterChanges).
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::admission::Cause;
-use super::follow_up::{Recent, RecentUpdate, Summarised, overwritten_by_booking, targets_differ};
+use super::admission::{Admitted, Cause, LaterChanges, is_voided_by};
+use super::follow_up::{Recent, RecentUpdate};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
 use crate::event::{Reason, StoredOrder, UpdateRequested};
 use crate::lifecycle::state::State;
 
-/// The limit of a booking without `startWithinSeconds`.
-const DEFAULT_LIMIT: SignedDuration = SignedDuration::from_hours(24);
+/// The limit of a request without `startWithinSeconds`.
+pub(super) const DEFAULT_LIMIT: SignedDuration = SignedDuration::from_hours(24);
 
 /// How long after its start time such a booking may be requested. An earlier time is probably mistyped.
 const LATEST_REQUEST: SignedDuration = SignedDuration::from_mins(15);
@@ -37,25 +37,31 @@ pub struct Booking<'a> {
 pub enum Outlook {
     /// Its limit has passed.
     Missed,
-    /// It would overwrite these changes of later resizes.
-    Overwrites(String),
-    /// A resize that is requested after it runs before it, and has another target.
+    /// It would undo an unplanned change, and is rejected for this reason.
+    Overwrites(Reason),
+    /// An unplanned request that runs before it will make such a change.
     Overtaken,
     Waits(Cause),
     Due,
+}
+
+impl Outlook {
+    pub fn is_void(&self) -> bool {
+        matches!(self, Self::Missed | Self::Overwrites(_) | Self::Overtaken)
+    }
 }
 
 /// What a booking's [`Outlook`] depends on.
 #[derive(Clone, Copy)]
 pub struct Surroundings<'a> {
     /// The updates that the cluster has admitted since the booking was requested.
-    pub admitted: &'a [Summarised],
+    pub admitted: &'a [Admitted],
     /// Its active update, and its bookings.
     pub unfinished: Recent<'a>,
     pub active: Option<UpdateId>,
     pub frozen_until: Option<Timestamp>,
-    /// A request that is not stored yet.
-    pub planned: Option<&'a UpdateRequested>,
+    /// A request that is about to be made.
+    pub unstored: Option<&'a UpdateRequested>,
     pub now: Timestamp,
 }
 
@@ -87,8 +93,8 @@ impl<'a> Booking<'a> {
         now.duration_since(self.due_at) >= LATE_AFTER
     }
 
-    /// The reason to reject it, if its limit has passed.
-    pub(super) fn missed_start(&self, now: Timestamp) -> Option<Reason> {
+    /// The reason to reject it, if its limit has passed. `obstacle` is what still keeps it from starting.
+    pub(super) fn missed_start(&self, obstacle: Option<Cause>, now: Timestamp) -> Option<Reason> {
         if let Some(start) = self.request.not_before
             && self.is_missed(self.order.created)
         {
@@ -102,9 +108,14 @@ impl<'a> Booking<'a> {
             return None;
         }
 
+        let cause = match obstacle {
+            Some(Cause::Busy(other)) => format!("update {other} has not ended"),
+            Some(Cause::Freeze(until)) => format!("the cluster is frozen until {until:.0}"),
+            _ => "no worker could start it in time".to_owned(),
+        };
         Some(Reason::of(
             Code::START_MISSED,
-            format!("the booking was due at {:.0}, and no worker could start it in time", self.due_at),
+            format!("the booking was due at {:.0}, and {cause}", self.due_at),
             format!("a start by {:.0}", self.deadline),
             format!("if the change is still needed: `{}`", self.request.comparable().apply_command()),
         ))
@@ -118,6 +129,11 @@ impl<'a> Booking<'a> {
             request.spec.start_within_seconds.get_or_insert(DEFAULT_LIMIT.as_secs_f64());
         }
         request.booking_command()
+    }
+
+    /// The commands that replace booking `id` with an equal one, which accepts the changes made so far.
+    pub fn renewal(&self, id: UpdateId, now: Timestamp) -> String {
+        format!("esdb-rollout cancel {id} && {}", self.command(now))
     }
 
     /// The order in which standing workers admit the due bookings of a cluster.
@@ -152,15 +168,16 @@ impl<'a> Booking<'a> {
         }
 
         // A rollback of a later resize returns the nodes to the types that the booking expects.
-        let (undos, others): (Vec<_>, Vec<_>) = unfinished_later_requests(booked, surroundings)
+        let (undos, others): (Vec<_>, Vec<_>) = unplanned_later_requests(booked, surroundings)
             .partition(|request| self.undoes_a_later_resize(request, admitted));
         if others.iter().any(|other| self.is_overtaken_by(other, now)) {
             return Outlook::Overtaken;
         }
         if undos.is_empty()
-            && let Some(changes) = overwritten_by_booking(booked.state(), self.request, admitted)
+            && let Some(changes) = LaterChanges::new(booked, admitted)
+            && let Some(reason) = changes.refusal(&changes.recorded_types())
         {
-            return Outlook::Overwrites(changes);
+            return Outlook::Overwrites(reason);
         }
 
         let busy_with = active.filter(|active| *active != booked.id);
@@ -170,20 +187,22 @@ impl<'a> Booking<'a> {
     fn is_overtaken_by(&self, other: &UpdateRequested, now: Timestamp) -> bool {
         // Of two bookings that are due, the one with the earlier start time goes first.
         let runs_first = !other.is_booking() || other.not_before.unwrap_or(now) < self.due_at;
-        runs_first && targets_differ(self.request, other)
+        runs_first && is_voided_by(self.request, other)
     }
 
-    fn undoes_a_later_resize(&self, request: &UpdateRequested, admitted: &[Summarised]) -> bool {
+    fn undoes_a_later_resize(&self, request: &UpdateRequested, admitted: &[Admitted]) -> bool {
         let Some(undone) = request.spec.rollback_of else { return false };
-        admitted.iter().any(|update| update.id == undone && update.is_requested_after(self.order))
+        admitted.iter().any(|update| update.id == undone && update.admitted > self.order)
     }
 }
 
-fn unfinished_later_requests<'a>(
+/// Those that have not ended.
+fn unplanned_later_requests<'a>(
     booked: RecentUpdate<'a>,
     surroundings: Surroundings<'a>,
 ) -> impl Iterator<Item = &'a UpdateRequested> {
-    let later = surroundings.unfinished.requested_after(booked).map(RecentUpdate::state);
-    let unfinished = later.filter(|state| state.end.is_none() && state.cancelled.is_none() && !state.rolls_back());
-    unfinished.filter_map(|state| state.request.as_ref()).chain(surroundings.planned)
+    let later = surroundings.unfinished.requested_after(booked).filter(|later| !later.update.is_planned_ahead());
+    let will_run = |state: &&State| state.end.is_none() && state.cancelled.is_none() && !state.rolls_back();
+    let stored = later.map(RecentUpdate::state).filter(will_run).filter_map(|state| state.request.as_ref());
+    stored.chain(surroundings.unstored.filter(|request| !request.starts_after(surroundings.now)))
 }

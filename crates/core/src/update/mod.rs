@@ -43,18 +43,15 @@ pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, Signals, WorkerSetup};
 
-use crate::domain::ids::{Address, UpdateId};
-use crate::event::fields::UnusedField;
+use crate::domain::ids::UpdateId;
 use crate::event::{Event, ManagedNode, NodeEstimate, Spec, UpdatePlanned, UpdateRequested};
-use crate::lifecycle::state::{Recorded, State};
+use crate::lifecycle::state::{Recorded, RequestExtras, State};
 
 /// The state of one update: the fold of its stream.
 #[derive(Clone, Debug, Default)]
 pub struct Update {
     spec: Spec,
-    unused_fields: Vec<UnusedField>,
-    /// The members that the requester saw. Empty if it recorded none.
-    requested_members: Vec<Address>,
+    request_extras: RequestExtras,
     state: State,
     current: fold::CurrentNodeFacts,
     task: fold::TaskState,
@@ -94,8 +91,7 @@ impl Update {
         let event = recorded.event();
         if let Some(request) = recorded.request() {
             self.spec = request.spec.clone();
-            self.unused_fields.clone_from(&recorded.request_extras.unused_fields);
-            self.requested_members.clone_from(&recorded.request_extras.members);
+            self.request_extras.clone_from(&recorded.request_extras);
         }
 
         let folded = fold::Folded { recorded, event };
@@ -157,6 +153,13 @@ impl Update {
     pub fn is_requested_as(&self, request: &UpdateRequested) -> bool {
         self.request_mistakes().is_empty()
             && self.state.request.as_ref().is_some_and(|stored| stored.comparable() == request.comparable())
+    }
+
+    /// Whether its request is *planned*: its start time was still to come when it was stored, or it retries such a one.
+    pub fn is_planned_ahead(&self) -> bool {
+        let stored_at = self.state.request_order.created;
+        let was_ahead = self.state.request.as_ref().is_some_and(|request| request.starts_after(stored_at));
+        was_ahead || self.request_extras.retries_planned
     }
 
     /// The node lifecycle.

@@ -12,13 +12,13 @@ const LISTED_MAX: usize = 5;
 impl Update {
     /// Whether the requester has recorded the members that it saw.
     pub fn names_its_members(&self) -> bool {
-        !self.requested_members.is_empty()
+        !self.request_extras.members.is_empty()
     }
 
     /// The reason to reject the request, if none of the members that its requester saw is among the worker's `members`.
     /// A request passes if either list is empty.
     pub fn requested_for_another_cluster(&self, members: &[&Address]) -> Option<Reason> {
-        let requested = &self.requested_members;
+        let requested = &self.request_extras.members;
         if requested.is_empty() || members.is_empty() || members.iter().any(|member| requested.contains(member)) {
             return None;
         }

@@ -7,7 +7,7 @@ use crate::event::{Reason, UpdateRejected};
 impl Update {
     /// The fields that the update runs without.
     pub fn ignored_fields(&self) -> &[UnusedField] {
-        if self.request_mistakes().is_empty() { &self.unused_fields } else { &[] }
+        if self.request_mistakes().is_empty() { &self.request_extras.unused_fields } else { &[] }
     }
 
     /// Why the request would not do what its author meant. An update that a worker has accepted has no mistakes.
@@ -20,7 +20,12 @@ impl Update {
             remedy: format!("{}, and append the request to a new stream", reason.remedy),
             ..reason
         };
-        self.unused_fields.iter().filter_map(|field| field.mistake.clone()).map(in_a_new_stream).collect()
+        self.request_extras
+            .unused_fields
+            .iter()
+            .filter_map(|field| field.mistake.clone())
+            .map(in_a_new_stream)
+            .collect()
     }
 
     /// The rejection that is due for those mistakes.

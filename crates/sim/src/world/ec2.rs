@@ -128,6 +128,11 @@ impl World {
         &self.nodes[n].machine.instance_type
     }
 
+    /// Gives a node's instance another type, as if somebody had stopped, resized and started it between two polls.
+    pub fn resize_in_console(&mut self, n: NodeIx, to: &str) {
+        to.clone_into(&mut self.nodes[n].machine.instance_type);
+    }
+
     /// `DescribeInstances`. An empty list selects all instances. Fails with `InvalidInstanceID.NotFound` for an unknown
     /// id and `InvalidInstanceID.Malformed` for an invalid one.
     pub fn describe_instances(&mut self, ids: &[InstanceId]) -> Result<Vec<Instance>, Ec2Fault> {

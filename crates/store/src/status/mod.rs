@@ -241,7 +241,7 @@ impl StatusReader {
 
     /// The status as of the last read. With a `poll`, it also shows the cluster as it is now.
     pub fn status(&self, tracked: &Tracked, poll: Option<&ClusterPoll>, clock: &dyn Clock) -> UpdateStatus {
-        self.status_at(tracked, poll, clock.wall())
+        self.status_at(tracked, poll, clock.wall()).in_zone(clock.zone())
     }
 
     /// The same at a given time.

@@ -85,9 +85,16 @@ impl Progress {
             "pausing"
         } else if self.state == UpdateState::Running && self.is_failing() {
             "failing"
+        } else if self.is_booking() {
+            "booked"
         } else {
             self.state.word()
         }
+    }
+
+    /// Whether it is a booking that has no worker yet.
+    pub fn is_booking(&self) -> bool {
+        self.state == UpdateState::Scheduled && self.worker.is_none()
     }
 
     /// The state for a line that otherwise has only the request, which a rollback reverses.

@@ -5,7 +5,7 @@ use crate::domain::reason::MISSING_MEMBER;
 use crate::domain::scavenge::Scavenge;
 use crate::event::operation::wanted_types;
 use crate::event::{
-    CheckOutcome, Operation, Outcome, PlannedCheck, ScavengeStep, Spec, UpdatePlanned, UpdateRequested,
+    CheckOutcome, Operation, Outcome, PlannedCheck, ScavengeStep, Spec, UpdatePlanned, UpdateRequested, Window,
 };
 use crate::text::{names, quoted, short_seconds};
 use crate::update::Update;
@@ -170,6 +170,17 @@ pub fn options(spec: &Spec) -> Vec<String> {
         .into_iter()
         .flatten()
         .collect()
+}
+
+/// The options of a request that limit when a node is stopped, one phrase each.
+pub(crate) fn request_options(request: &UpdateRequested) -> Vec<String> {
+    let mut options = Vec::new();
+    if let Some(Window { cron, minutes, time_zone }) = &request.window {
+        options.push(format!("in the window '{cron}/{minutes}m/{time_zone}'"));
+    }
+    options.extend(request.gates.iter().flatten().map(|gate| format!("with the gate {gate}")));
+    options.extend(request.dwell_seconds.map(|seconds| format!("with {} between nodes", short_seconds(seconds))));
+    options
 }
 
 /// The options that a plan shows as a label and a text. It has longer explanations of the others.

@@ -109,7 +109,7 @@ pub(crate) async fn release(worker: &Worker, update: UpdateId, cluster: &Cluster
         Ok(ended) => {
             // Only a plan lists the findings of earlier updates.
             release.unreviewed = ended.state().plan.is_some().then(|| ended.unreviewed_data_losses(update));
-            release.summary = RecentUpdate { id: update, update: &ended }.summarised().summary;
+            release.summary = RecentUpdate { id: update, update: &ended }.summary();
         }
         Err(ReadError::Refused { .. }) => {}
         Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => return Err(error.into()),

@@ -82,7 +82,7 @@ impl PendingRequest {
         }
 
         let spec = resolve_spec(folded.spec(), cluster, &*self.shared.commands);
-        let time = self.shared.time_for(request, worker, handle).await;
+        let time = self.shared.time_for(state, worker, handle).await;
         let Some(candidate) = Candidate::stored(update, state, time) else { return Ok(Progress::Settled) };
         let candidate = candidate.validated(&spec, &handle.policy.allowed_types);
         let served = Served { worker, handle, folded, spec: &spec, candidate: &candidate };
@@ -102,12 +102,12 @@ impl PendingRequest {
 
     async fn step(&mut self, served: Served<'_>, grace_period: &mut GracePeriod) -> Result<Step, StoreFailure> {
         let Served { worker, folded, candidate, .. } = served;
-        match candidate.verdict_of_the_time() {
-            Some(Verdict::Reject(reasons)) => return Ok(Step::Reject(reasons)),
-            Some(Verdict::Wait(cause)) => return Ok(waiting(cause, candidate)),
-            Some(Verdict::Admit) | None => {}
+        let verdict_of_the_time = candidate.verdict_of_the_time();
+        if let Some(Verdict::Wait(cause)) = verdict_of_the_time {
+            return Ok(waiting(cause, candidate));
         }
         if let Some((cause, revision)) = self.wait
+            && verdict_of_the_time.is_none()
             && revision == folded.state().last_revision()
             && (cause == Cause::Queue || candidate.starts_later())
         {
@@ -135,6 +135,7 @@ impl PendingRequest {
         let needs_access_check = match verdict {
             // The check may restrict the cluster, which an admitted update must not do.
             Verdict::Wait(Cause::Queue) => false,
+            Verdict::Reject(_) => verdict_of_the_time.is_none(),
             // An operator may still restrict the event store before an older booking is due.
             Verdict::Wait(Cause::StartTime(_)) => candidate.is_new(),
             _ => true,
@@ -281,7 +282,8 @@ fn waiting(cause: Cause, candidate: &Candidate<'_>) -> Step {
 /// A type or node in the request that its cluster cannot have. There are none if the cluster cannot be observed.
 async fn mistakes(Served { worker, handle, folded, spec, candidate }: Served<'_>) -> Vec<Reason> {
     let request = candidate.request;
-    let names_nothing = request.target_instance_type.is_none() && request.nodes.is_none();
+    let names_nothing =
+        request.target_instance_type.is_none() && request.nodes.is_none() && request.spec.only_from.is_none();
     if names_nothing || request.spec.rollback_of.is_some() {
         return Vec::new();
     }

@@ -166,7 +166,7 @@ impl Driver {
         if state.holder.is_some() {
             return None;
         }
-        let time = self.shared.time_for(state.request.as_ref()?, &self.worker, &self.handle).await;
+        let time = self.shared.time_for(state, &self.worker, &self.handle).await;
         Candidate::stored(self.update, state, time)?.verdict_of_the_time()
     }
 

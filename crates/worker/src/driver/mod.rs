@@ -322,6 +322,7 @@ impl Driver {
             request,
             spec: self.aggregate.spec(),
             stored: Some(RecentUpdate { id: self.update, update: &self.aggregate }),
+            preceding: &[],
             log: &*self.worker.log,
         });
         let other_clusters = neighbours(&self.worker.clusters, &self.cluster);

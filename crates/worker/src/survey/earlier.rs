@@ -6,8 +6,8 @@ use crate::event::{PlannedMember, Role, UpdateRequested};
 use crate::lifecycle::state::{Recorded, fold};
 use crate::ports::{EventLog, ReadError};
 use crate::store::reads::{UNTIMED, read_update, recent_admissions};
+use crate::update::admission::Admitted;
 use crate::update::admission::claim;
-use crate::update::follow_up::TypesLeft;
 
 #[derive(Default)]
 pub(super) struct EarlierPlans {
@@ -16,7 +16,9 @@ pub(super) struct EarlierPlans {
     /// The voters of the unfinished update that the request supersedes, directly or through unplanned updates.
     pub superseded_voters: Vec<PlannedMember>,
     /// See [`later_resizes::types_left`].
-    pub types_left: TypesLeft,
+    pub types_left: crate::domain::ids::NodeTypes,
+    /// See [`later_resizes::admitted`].
+    pub admitted: Vec<Admitted>,
 }
 
 impl EarlierPlans {

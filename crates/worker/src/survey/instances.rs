@@ -17,6 +17,7 @@ use crate::lifecycle::observed::{Survey, SurveyedMember};
 use crate::own_instance::is_own_instance;
 use crate::plan::{failed_check, or_leave_out};
 use crate::ports::{FleetError, Wanted};
+use crate::update::admission::LaterChanges;
 use crate::update::follow_up::changed_since;
 
 const RETIRE_REPLICA: &str = "replace the replica, or remove it from the worker's configuration";
@@ -59,7 +60,10 @@ pub(super) async fn match_instances(
         survey.members.insert(name, member);
     }
 
-    if let Some(SurveyRequest { request, spec, .. }) = for_request {
+    if let Some(SurveyRequest { request, spec, stored, .. }) = for_request {
+        if let Some(changes) = stored.and_then(|stored| LaterChanges::new(stored, &earlier.admitted)) {
+            survey.reasons.extend(changes.refusal(&survey.node_types()));
+        }
         survey.reasons.extend(changed_since(&earlier.types_left, request, &survey.members));
         // The plan of a rollback leaves out a replica without an instance.
         if spec.rollback_of.is_none() {

@@ -1,41 +1,40 @@
-//! Reads the resizes that a rollback or a booking could overwrite. They may have run while its request waited.
+//! Reads the updates that a request could overwrite. They may have run while it waited.
 
 use super::SurveyRequest;
 use crate::codec::Admissions;
-use crate::domain::ids::UpdateId;
-use crate::event::{Operation, Reason};
+use crate::domain::ids::{NodeTypes, UpdateId};
+use crate::event::Reason;
 use crate::ports::ReadError;
 use crate::store::reads::{UNTIMED, fold_aggregate, read_recent_admissions};
 use crate::store::summaries::admitted_since;
 use crate::update::Update;
-use crate::update::follow_up::{Recent, RecentUpdate, TypesLeft, overwrite, overwrite_by_booking, types_to_compare};
+use crate::update::admission::{Admitted, LaterChanges};
+use crate::update::follow_up::{Recent, RecentUpdate, overwrite, types_to_compare};
 
-/// The reason to reject the request, if it would overwrite a later resize.
+/// The reason to reject a rollback, if it would overwrite a later resize.
 pub(super) async fn overwritten_by(for_request: SurveyRequest<'_>) -> Result<Option<Reason>, ReadError> {
-    let SurveyRequest { request, log, .. } = for_request;
-    let Some(booked) = booked_resize(for_request) else {
-        return since_undone(for_request, |undone, recent| overwrite(undone, request, recent)).await;
-    };
+    since_undone(for_request, |undone, recent| overwrite(undone, for_request.request, recent)).await
+}
 
-    let admitted = admitted_since(log, &request.cluster, booked.state().request_order).await?;
-    Ok(overwrite_by_booking(booked.state(), request, &admitted))
+/// The updates for the [`LaterChanges`] of a stored request.
+pub(super) async fn admitted(for_request: SurveyRequest<'_>) -> Result<Vec<Admitted>, ReadError> {
+    let SurveyRequest { request, stored, log, .. } = for_request;
+    match stored {
+        Some(stored) if LaterChanges::applies_to(request) => {
+            admitted_since(log, &request.cluster, stored.state().request_order).await
+        }
+        Some(_) | None => Ok(Vec::new()),
+    }
 }
 
 /// The types that the nodes of a rollback or retry must still have, because a later history is gone.
-pub(super) async fn types_left(for_request: SurveyRequest<'_>) -> Result<TypesLeft, ReadError> {
+pub(super) async fn types_left(for_request: SurveyRequest<'_>) -> Result<NodeTypes, ReadError> {
     let request = for_request.request;
     let mut types = since_undone(for_request, |undone, recent| types_to_compare(undone, request, recent)).await?;
 
     let resumes = request.resumes.iter().flatten();
     types.extend(resumes.filter_map(|resumed| Some((resumed.node.clone(), resumed.left_as.clone()?))));
     Ok(types)
-}
-
-/// The update, if it was booked as a resize, and is no rollback.
-pub(super) fn booked_resize(for_request: SurveyRequest<'_>) -> Option<RecentUpdate<'_>> {
-    let SurveyRequest { request, spec, stored, .. } = for_request;
-    let is_resize = spec.operation == Operation::Resize && spec.rollback_of.is_none();
-    if is_resize && request.is_booking() { stored } else { None }
 }
 
 /// Evaluates a query of the resize that the request rolls back, if any, and of all later updates. An unreadable stream

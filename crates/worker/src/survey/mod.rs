@@ -20,7 +20,7 @@ use super::{ClusterHandle, NodeMapping};
 use crate::concurrent::{describe_each, read_each};
 use crate::domain::ec2::account_remedy;
 use crate::domain::environment::WRONG_ACCOUNT;
-use crate::domain::ids::{Address, NodeName};
+use crate::domain::ids::{Address, InstanceType, NodeName};
 use crate::domain::inspection::Inspection;
 use crate::domain::instance::Instance;
 use crate::domain::membership::{Absences, Membership, StaleEntry};
@@ -30,6 +30,7 @@ use crate::lifecycle::limits::SURVEY_TIMEOUT;
 use crate::lifecycle::observed::{Survey, SurveyedMember};
 use crate::plan::failed_check;
 use crate::ports::{CallClass, EventLog, FleetError};
+use crate::store::tracked::Tracked;
 use crate::update::follow_up::RecentUpdate;
 
 pub(crate) use self::environment::environment;
@@ -71,6 +72,8 @@ pub(super) struct SurveyRequest<'a> {
     pub spec: &'a Spec,
     /// The update that has the request. A preview has none.
     pub stored: Option<RecentUpdate<'a>>,
+    /// The resizes that will run before a booking that is previewed. The survey gives the nodes their target types.
+    pub preceding: &'a [Tracked],
     /// The event store that holds the cluster's past updates.
     pub log: &'a dyn EventLog,
 }
@@ -109,7 +112,11 @@ pub(super) async fn survey_for(
 
 /// Queries EC2 and, at the same time, the nodes and the cluster's history.
 async fn query_preflight_inputs(cluster: &ClusterHandle, for_request: SurveyRequest<'_>, survey: &mut Survey) {
-    let SurveyRequest { request, spec, .. } = for_request;
+    let SurveyRequest { request, spec, preceding, .. } = for_request;
+    assume_resizes(preceding, survey);
+    if request.not_before.is_some() {
+        add_unknown_types(cluster, request.spec.only_from.iter().flatten(), survey).await;
+    }
 
     // The queries of the nodes and the history count only if the survey is viable, both before and after EC2's.
     let members = is_viable(survey).then(|| survey.members.clone());
@@ -127,6 +134,27 @@ async fn query_preflight_inputs(cluster: &ClusterHandle, for_request: SurveyRequ
         survey.scavenges = nodes_and_history.scavenges;
         if let Some(past) = nodes_and_history.past {
             survey.past = past;
+        }
+    }
+}
+
+fn assume_resizes(preceding: &[Tracked], survey: &mut Survey) {
+    for request in preceding.iter().filter_map(|tracked| tracked.state().request.as_ref()) {
+        for (node, member) in survey.members.iter_mut().filter(|(node, _)| request.selects(node)) {
+            if let Some(target) = request.wanted_type(node) {
+                member.instance.instance_type = target;
+            }
+        }
+    }
+}
+
+/// Adds those of `types` that EC2 does not have, so that the check `unknownInstanceType` fails.
+async fn add_unknown_types(cluster: &ClusterHandle, types: impl Iterator<Item = &InstanceType>, survey: &mut Survey) {
+    for instance_type in types {
+        match cluster.fleet.type_info(instance_type).await {
+            Ok(Some(_)) => {}
+            Ok(None) => _ = survey.types.insert(instance_type.clone(), None),
+            Err(error) => fleet_failed(error, survey),
         }
     }
 }
@@ -218,20 +246,27 @@ async fn earlier_plans(for_request: Option<SurveyRequest<'_>>, survey: &mut Surv
     let Some(for_request) = for_request else { return Some(EarlierPlans::default()) };
     let SurveyRequest { request, spec, .. } = for_request;
     let follows_another = request.supersedes.is_some() || spec.rollback_of.is_some() || request.resumes.is_some();
-    let depends_on_others = follows_another || later_resizes::booked_resize(for_request).is_some();
 
-    match tokio::try_join!(biased; EarlierPlans::read(for_request), later_resizes::overwritten_by(for_request)) {
-        Ok((plans, overwrite)) => {
+    let read =
+        async { tokio::try_join!(biased; EarlierPlans::read(for_request), later_resizes::overwritten_by(for_request)) };
+    let (read, admitted) = tokio::join!(biased; Box::pin(read), Box::pin(later_resizes::admitted(for_request)));
+    let read = match read {
+        Err(error) if !follows_another => {
+            tracing::debug!(%error, "cannot read the cluster's earlier updates");
+            Ok((EarlierPlans::default(), None))
+        }
+        read => read,
+    };
+
+    match (read, admitted) {
+        (Ok((mut plans, overwrite)), Ok(admitted)) => {
             survey.reasons.extend(overwrite);
+            plans.admitted = admitted;
             Some(plans)
         }
-        Err(error) if depends_on_others => {
+        (Err(error), _) | (_, Err(error)) => {
             survey.missing.push(format!("cannot read the cluster's earlier updates: {error}"));
             None
-        }
-        Err(error) => {
-            tracing::debug!(%error, "cannot read the cluster's earlier updates");
-            Some(EarlierPlans::default())
         }
     }
 }

@@ -477,6 +477,8 @@ async fn a_start_whose_intent_is_acknowledged_too_late_is_requested_again() {
         let (rig, faults, _stop) = isolated_at_first_stop().await;
         faults.unreachable.store(false, Ordering::Relaxed);
         rig.until("TypeModificationRequested", 1).await;
+        // That intent must still be acknowledged in time.
+        tokio::time::sleep(Duration::from_millis(50)).await;
 
         slow(&faults).store(true, Ordering::Relaxed);
         let from = rig.clock.now();

@@ -6,9 +6,9 @@ use clap::{Args, Command, Id};
 
 use crate::app::names::update_id;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::args::duration::duration;
 use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::request::RequestArgs;
+use crate::cli::args::time::duration;
 use crate::cli::args::update::TypedId;
 use crate::cli::args::worker::instance_id;
 use crate::cli::output::format::Output;

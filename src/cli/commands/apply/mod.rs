@@ -265,7 +265,7 @@ impl Apply<'_> {
 
     async fn append_request(&self, submission: &Submission) -> Result<UpdateId, Failure> {
         let Foreground { worker, known_commands, .. } = self.foreground;
-        let prepare = async { Ok(SeenCluster::through(self.handle).await) };
+        let prepare = async { Ok(SeenCluster::through(self.handle, &submission.request).await) };
         let submitting = submit(self.args.id, submission, known_commands, prepare, &*worker.log, &*worker.clock);
         let error = match Box::pin(submitting).await {
             Ok(submitted) => return Ok(submitted.update),

@@ -256,7 +256,7 @@ pub(crate) async fn submit_follow_up(
     };
 
     // Only the worker's configuration says whether it still has the command.
-    let submission = Submission { request: request.clone(), waivers: Vec::new() };
+    let submission = Submission::of_follow_up(follow_up, Vec::new());
     let submitted = Box::pin(submit(None, &submission, &KnownCommands::default(), prepare, log, polls.clock)).await;
     Ok(submitted.map_err(|error| not_submitted(error, request))?.update)
 }
@@ -283,7 +283,7 @@ async fn report_follow_up(
     ignore_broken_pipe(print(&update.to_string()))?;
     note(&format!("a new update was requested: {}{}", describe(follow_up), replaces.unwrap_or_default()));
 
-    let delays = Delays { start: not_yet(request, clock.wall()), freeze: None };
+    let delays = Delays { start: not_yet(request, clock.wall(), clock.zone()), freeze: None };
     let subject = resolved.subject.state();
     if subject.end.is_some() && has_only_apply(log, clock, subject).await {
         delays.note(None);

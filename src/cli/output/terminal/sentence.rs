@@ -31,7 +31,7 @@ static MARKED: LazyLock<[(Regex, Style); 3]> = LazyLock::new(|| {
             "error|[Ff]ailed|[Ff]ailing|[Rr]ejected|[Nn]eeds attention|down|✗",
             BAD,
         ),
-        ("WARNING|BLOCKED|WAIVED", "warning|[Ww]aiting|[Qq]ueued|[Ss]cheduled|[Pp]aused|[Pp]arked|▶", WAITING),
+        ("WARNING|BLOCKED|WAIVED", "warning|[Ww]aiting|[Qq]ueued|[Ss]cheduled|Booked|[Pp]aused|[Pp]arked|▶", WAITING),
         ("^READY", "[Cc]ompleted|updated$|ok|✓", GOOD),
     ]
     .map(|(anywhere, state, style)| (pattern(&format!(r"\b({anywhere})\b|(?:^|: )({state})(?:$|[ :,])")), style))

@@ -32,6 +32,10 @@ pub struct RequestExtras {
     pub(crate) unused_fields: Vec<UnusedField>,
     /// The members that the requester saw. Empty if it recorded none.
     pub(crate) members: Vec<Address>,
+    /// The instance types that the requester saw.
+    pub(crate) types: crate::domain::ids::NodeTypes,
+    /// Whether it retries a planned request.
+    pub(crate) retries_planned: bool,
 }
 
 impl Recorded {

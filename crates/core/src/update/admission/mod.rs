@@ -8,11 +8,14 @@
 //!
 //! [refusal]: Candidate::refusals
 
+mod later_changes;
 mod refusals;
 
 use jiff::{SignedDuration, Timestamp};
 
-use super::booking::Booking;
+pub(crate) use self::later_changes::is_voided_by;
+pub use self::later_changes::{Admitted, LaterChanges, overwrite_code};
+use super::booking::{Booking, DEFAULT_LIMIT};
 use super::follow_up::RecentUpdate;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::reason;
@@ -87,6 +90,7 @@ pub struct Candidate<'a> {
     time: Time,
     /// What the request's own fields and the configuration rule out. The plan repeats these checks.
     invalid: Vec<Reason>,
+    is_forgotten: bool,
 }
 
 /// The other updates of a request's cluster.
@@ -119,7 +123,8 @@ impl<'a> Candidate<'a> {
     /// A request that is about to be stored.
     pub fn unstored(request: &'a UpdateRequested, now: Timestamp) -> Self {
         let order = StoredOrder { position: Some(u64::MAX), created: now };
-        Self { id: UpdateId(uuid::Uuid::nil()), request, order, time: now.into(), invalid: Vec::new() }
+        let id = UpdateId(uuid::Uuid::nil());
+        Self { id, request, order, time: now.into(), invalid: Vec::new(), is_forgotten: false }
     }
 
     /// `None` unless the update has a request that may still run, and no lease holder.
@@ -131,7 +136,9 @@ impl<'a> Candidate<'a> {
         if state.waivers.iter().any(|waiver| waiver.covers(reason::CLOCK_DIFFERS, None, time.now)) {
             time.is_disputed = false;
         }
-        Some(Self { id, request: state.request.as_ref()?, order: state.request_order, time, invalid: Vec::new() })
+        let request = state.request.as_ref()?;
+        let is_forgotten = is_forgotten(state, time.now);
+        Some(Self { id, request, order: state.request_order, time, invalid: Vec::new(), is_forgotten })
     }
 
     /// Validates the request against a configuration.
@@ -160,13 +167,14 @@ impl<'a> Candidate<'a> {
     }
 
     /// Whether the verdict depends on a clock.
-    pub fn depends_on_time(request: &UpdateRequested) -> bool {
-        request.is_booking() || is_scheduled(request)
+    pub fn depends_on_time(state: &State, now: Timestamp) -> bool {
+        let has_schedule = state.request.as_ref().is_some_and(|request| request.is_booking() || is_scheduled(request));
+        has_schedule || is_forgotten(state, now)
     }
 
     /// The verdict that the time alone gives. It also binds an admitted request, until that has a lease holder.
     pub fn verdict_of_the_time(&self) -> Option<Verdict> {
-        let missed = self.booking().and_then(|booking| booking.missed_start(self.time.now));
+        let missed = self.booking().and_then(|booking| booking.missed_start(None, self.time.now));
         let has_schedule = is_scheduled(self.request) && self.request.spec.rollback_of.is_none();
         if self.time.is_disputed && (has_schedule || missed.is_some()) {
             return Some(Verdict::Wait(Cause::Clock));
@@ -175,11 +183,19 @@ impl<'a> Candidate<'a> {
     }
 
     pub fn decide(&self, snapshot: &Snapshot<'_>) -> Verdict {
-        if let Some(verdict) = self.verdict_of_the_time() {
-            return verdict;
+        match self.verdict_of_the_time() {
+            Some(Verdict::Reject(_)) => return Verdict::Reject(self.refusals(snapshot)),
+            Some(verdict) => return verdict,
+            None => {}
         }
         if snapshot.active().is_some_and(|active| active.id == self.id) {
             return Verdict::Wait(Cause::Queue);
+        }
+        if self.is_forgotten && !self.has_claimed(snapshot) {
+            if self.time.is_disputed {
+                return Verdict::Wait(Cause::Clock);
+            }
+            return Verdict::Reject(vec![self.forgotten()]);
         }
 
         let verdict = self.place(snapshot);
@@ -193,7 +209,7 @@ impl<'a> Candidate<'a> {
     /// The verdict on a valid request.
     pub fn place(&self, snapshot: &Snapshot<'_>) -> Verdict {
         // A claim outlasts the release, until the claimant is admitted.
-        let has_claimed = snapshot.claimant.is_some_and(|claimant| claimant.id == self.id);
+        let has_claimed = self.has_claimed(snapshot);
         let rival = if has_claimed { None } else { snapshot.claimant };
         let active = snapshot.active();
 
@@ -239,6 +255,10 @@ impl<'a> Candidate<'a> {
         obstacle.or_else(|| self.earlier_turn(booking, snapshot)).map_or(Verdict::Admit, Verdict::Wait)
     }
 
+    fn has_claimed(&self, snapshot: &Snapshot<'_>) -> bool {
+        snapshot.claimant.is_some_and(|claimant| claimant.id == self.id)
+    }
+
     fn may_claim(&self, active: UpdateId) -> bool {
         self.request.supersedes == Some(active) && !is_booked_ahead(self.request, self.order)
     }
@@ -262,6 +282,15 @@ fn cancellation(update: RecentUpdate<'_>, superseded_by: Option<UpdateId>) -> Ve
 /// Whether the request's start time was still to come when it was stored.
 fn is_booked_ahead(request: &UpdateRequested, order: StoredOrder) -> bool {
     request.starts_after(order.created)
+}
+
+/// Whether a request that is no booking has had no worker for a day. It is then rejected, unless it has been admitted or
+/// has claimed the cluster.
+pub fn is_forgotten(state: &State, now: Timestamp) -> bool {
+    let is_plain = state.request.as_ref().is_some_and(|request| !request.is_booking());
+    // The requester's time keeps an event store whose clock is behind from making every request too old.
+    let requested = state.request_order.created.max(state.requested_at.unwrap_or_default());
+    is_plain && state.awaits_worker() && now.duration_since(requested) > DEFAULT_LIMIT
 }
 
 /// The request that claims the cluster with this event.

@@ -1,6 +1,6 @@
 //! The reasons for which a request is rejected, however long it waits.
 
-use super::{Candidate, Snapshot, Verdict};
+use super::{Candidate, Cause, Snapshot};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::domain::reason::Code;
 use crate::event::{Reason, UpdateRequested, window};
@@ -12,8 +12,8 @@ use crate::update::follow_up::RecentUpdate;
 impl Candidate<'_> {
     /// Why the request may not run, whichever way it arrives. The checks that need EC2 or the nodes are the plan's.
     pub fn refusals(&self, snapshot: &Snapshot<'_>) -> Vec<Reason> {
-        if let Some(Verdict::Reject(missed)) = self.verdict_of_the_time() {
-            return missed;
+        if let Some(missed) = self.missed_start(snapshot) {
+            return vec![missed];
         }
 
         let mut reasons = self.invalid.clone();
@@ -26,6 +26,28 @@ impl Candidate<'_> {
         }
         reasons.extend(self.already_booked(snapshot));
         reasons
+    }
+
+    fn missed_start(&self, snapshot: &Snapshot<'_>) -> Option<Reason> {
+        let booking = self.booking()?;
+        // An update that was requested after the limit did not cause the delay.
+        let is_in_the_way =
+            |other: &RecentUpdate<'_>| other.id != self.id && other.state().request_order.created < booking.deadline;
+        let busy = snapshot.active().filter(is_in_the_way).map(|active| Cause::Busy(active.id));
+        booking.missed_start(snapshot.frozen_until.map(Cause::Freeze).or(busy), self.time.now)
+    }
+
+    pub(super) fn forgotten(&self) -> Reason {
+        let remedy = match self.request.spec.rollback_of {
+            Some(resize) => format!("esdb-rollout rollback {resize}"),
+            None => self.request.apply_command(),
+        };
+        Reason::of(
+            Code::START_MISSED,
+            format!("the request was made at {:.0}, and no worker admitted it within a day", self.order.created),
+            "a request that is at most a day old, or has a longer --start-within",
+            format!("if the change is still needed: `{remedy}`"),
+        )
     }
 
     fn wrong_target(&self, superseded: RecentUpdate<'_>) -> Option<Reason> {

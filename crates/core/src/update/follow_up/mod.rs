@@ -16,8 +16,7 @@ mod retry_reason;
 use jiff::Timestamp;
 
 pub use self::kept_nodes::KeptNodes;
-pub use self::overwrite::{Summarised, TypesLeft, changed_since, overwrite, overwrite_by_booking, types_to_compare};
-pub(super) use self::overwrite::{overwritten_by_booking, targets_differ};
+pub use self::overwrite::{changed_since, overwrite, types_to_compare};
 pub use self::recent::{Recent, RecentUpdate};
 pub use self::request::FollowUp;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};

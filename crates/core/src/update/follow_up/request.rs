@@ -12,17 +12,19 @@ use crate::event::{Operation, ResumedNode, Spec, UpdateRequested};
 use crate::lifecycle::state::State;
 
 /// A request that retries or undoes an earlier update. It keeps that update's operation and options, but not its
-/// waivers or conditions.
+/// waivers. A rollback keeps no conditions either.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FollowUp {
     pub request: UpdateRequested,
     /// A request to cancel first. It has no worker, so it cannot be superseded.
     pub withdraws: Option<UpdateId>,
+    /// Whether it retries a planned request, and so voids no booking.
+    pub retries_planned: bool,
 }
 
 impl FollowUp {
     /// Repeats an ended update. The plan digest and the superseded update do not carry over. A start time that has not
-    /// passed does, except to an undo.
+    /// passed does, with its limit, except to an undo.
     pub(super) fn retry<'a>(
         ended: RecentUpdate<'a>,
         recent: Recent<'a>,
@@ -42,6 +44,11 @@ impl FollowUp {
         let not_before = if spec.rollback_of.is_none() { request.not_before.filter(|at| *at > now) } else { None };
         let mut request =
             UpdateRequested { not_before, ..inherited(request, instruction, retry_reason(ended, recent)) };
+
+        request.spec.only_from = spec.only_from.clone().map(|types| with_types_left(types, state));
+        if not_before.is_some() {
+            request.spec.start_within_seconds = spec.start_within_seconds;
+        }
 
         let mut resumes = request.resumes.take().unwrap_or_default();
         // An update that was rejected for these types passes them on.
@@ -66,7 +73,7 @@ impl FollowUp {
             request.resumes = Some(resumes);
         }
 
-        Ok(Self { request, withdraws: None })
+        Ok(Self { request, withdraws: None, retries_planned: ended.update.is_planned_ahead() })
     }
 
     /// Returns the nodes of a resize to their previous types. It supersedes a resize that is unfinished.
@@ -94,7 +101,7 @@ impl FollowUp {
             resumes: None,
             ..inherited(original, instruction, format!("rollback of {}", resize.id))
         };
-        Ok(Self { request, withdraws: None })
+        Ok(Self { request, withdraws: None, retries_planned: false })
     }
 
     /// Replaces an undo that waits for its window with one that does not.
@@ -107,8 +114,19 @@ impl FollowUp {
             supersedes: Some(superseded),
             ..inherited(waiting, instruction, format!("rollback of {}", undo.original()))
         };
-        Ok(Self { request, withdraws: (!is_picked_up).then_some(undo.id) })
+        Ok(Self { request, withdraws: (!is_picked_up).then_some(undo.id), retries_planned: false })
     }
+}
+
+/// Adds the types that an update gave its nodes to those of its `onlyFrom`.
+fn with_types_left(mut types: Vec<InstanceType>, ended: &State) -> Vec<InstanceType> {
+    for member in ended.left_changed().filter_map(|node| ended.member(node)) {
+        let left = ended.recorded_type(member);
+        if !types.contains(left) {
+            types.push(left.clone());
+        }
+    }
+    types
 }
 
 /// A node's entry in `resumes`, which is added if it is missing.

@@ -8,18 +8,23 @@ use crate::domain::reason::Code;
 use crate::event::window::date;
 use crate::summary::progress::Progress;
 use crate::text::quoted;
-use crate::update::admission::Cause;
+use crate::update::admission::{Cause, overwrite_code};
 use crate::update::booking::{Booking, Outlook};
 
-/// Names a booking with its target and time, and says what will become of it.
-pub fn notice(progress: &Progress, booking: Booking<'_>, outlook: &Outlook, now: Timestamp) -> Notice {
-    let in_words = |at: Timestamp| date(&at.to_zoned_datetime(TimeZone::UTC), now);
+/// Names a booking with its target and time.
+pub fn subject(progress: &Progress, booking: Booking<'_>, now: Timestamp, zone: TimeZone) -> String {
+    format!("{} on {} ({})", progress.what(), date(&booking.due_at.to_zoned_datetime(zone), now), progress.update)
+}
+
+/// Names a booking, and says what will become of it.
+pub fn notice(progress: &Progress, booking: Booking<'_>, outlook: &Outlook, now: Timestamp, zone: &TimeZone) -> Notice {
+    let in_words = |at: Timestamp| date(&at.to_zoned_datetime(zone.clone()), now);
     let id = progress.update;
-    let subject = format!("{} on {} ({id})", progress.what(), in_words(booking.due_at));
+    let subject = subject(progress, booking, now, zone.clone());
     let warning = |code, what: &str| Notice::new(Severity::Warning, code, None, format!("the booked {subject} {what}"));
 
     let cancel = format!("esdb-rollout cancel {id}");
-    let book_again = format!("{cancel} && {}", booking.command(now));
+    let book_again = booking.renewal(id, now);
     let thaw = format!("esdb-rollout thaw --cluster {}", quoted(booking.request.cluster.as_str()));
     match outlook {
         Outlook::Waits(Cause::StartTime(_)) => {
@@ -45,13 +50,13 @@ pub fn notice(progress: &Progress, booking: Booking<'_>, outlook: &Outlook, now:
             advising(warning(Code::START_MISSED, "is overdue, and will be rejected"), "to withdraw it", cancel)
         }
         Outlook::Overtaken => {
-            let what = "will be rejected once a resize that is requested after it has changed a node";
-            let purpose = "to keep it, book it again after you have requested that resize";
-            advising(warning(Code::OVERWRITES_LATER_RESIZE, what), purpose, book_again)
+            let what = "will be rejected once an unplanned update has changed a node";
+            let purpose = "to keep it, book it again after you have requested that update";
+            advising(warning(overwrite_code(booking.request), what), purpose, book_again)
         }
-        Outlook::Overwrites(changes) => {
-            let what = format!("will be rejected, because {changes}");
-            advising(warning(Code::OVERWRITES_LATER_RESIZE, &what), "to keep it, book it again", book_again)
+        Outlook::Overwrites(reason) => {
+            let what = format!("will be rejected, because {}", reason.found);
+            advising(warning(overwrite_code(booking.request), &what), "to keep it, book it again", book_again)
         }
     }
 }

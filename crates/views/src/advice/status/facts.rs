@@ -1,14 +1,17 @@
 //! What only the screens need beyond the status.
 
-use jiff::Timestamp;
+use jiff::ZonedDateTime;
+use jiff::tz::TimeZone;
 
 use crate::domain::ids::UpdateId;
+use crate::event::UpdateRequested;
 use crate::event::{Event, Gate};
 use crate::lifecycle::state::State;
 use crate::recorded::events;
 use crate::recorded::leader::RecordedLeaders;
 use crate::recorded::why::{Why, held_by_a_person};
 use crate::update::History;
+use crate::update::booking::Booking;
 
 /// What only the frame needs.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,7 +24,9 @@ pub(crate) struct ShortFacts {
     /// The pause that is in effect, or that no worker has read yet.
     pub pause: Option<Why>,
     /// The request's start time.
-    pub not_before: Option<Timestamp>,
+    pub not_before: Option<ZonedDateTime>,
+    /// The request, while it is a booking.
+    pub booked: Option<UpdateRequested>,
     /// What the command knows from other streams, or from its own run.
     pub notes: Vec<String>,
 }
@@ -30,14 +35,30 @@ impl ShortFacts {
     pub(super) fn of(update: UpdateId, history: &History) -> Self {
         let state = history.state();
         let paused = state.expected_pause().map(|pause| State { paused: Some(pause), ..state.clone() });
+        let start = state.request.as_ref().and_then(|request| request.not_before).filter(|_| state.end.is_none());
         Self {
             gates: upcoming_gates(history),
             awaits_a_requested_approval: state.requested_approval().is_some(),
             leaders: RecordedLeaders::of(history),
             pause: paused.and_then(|paused| held_by_a_person(update, &paused, history.recorded())),
-            not_before: state.request.as_ref().and_then(|request| request.not_before).filter(|_| state.end.is_none()),
+            not_before: start.map(|start| start.to_zoned_datetime(TimeZone::UTC)),
+            booked: Booking::of(state).map(|booking| booking.request.clone()),
             notes: Vec::new(),
         }
+    }
+}
+
+impl super::UpdateStatus {
+    /// Shows its start time in this zone.
+    #[must_use]
+    pub fn in_zone(mut self, zone: TimeZone) -> Self {
+        self.short.not_before = self.short.not_before.map(|start| start.with_time_zone(zone));
+        self
+    }
+
+    /// Its start time, while that is still to come.
+    pub fn start_time(&self) -> Option<&ZonedDateTime> {
+        self.short.not_before.as_ref().filter(|start| start.timestamp() > self.status.at)
     }
 }
 

@@ -13,6 +13,7 @@ mod text;
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde::{Serialize, Serializer};
 
 pub use self::checks::has_passed;
@@ -189,15 +190,7 @@ impl PlanView {
         {
             reasons.extend(freeze.blocks(request, now));
         }
-        reasons.extend(found.reasons.iter().cloned());
-        if found.reasons.is_empty() && !found.missing.is_empty() {
-            reasons.push(Reason::of(
-                Code::CLUSTER_NOT_OBSERVABLE,
-                found.missing.join(", "),
-                "a response from every expected member, and its instance's state from EC2",
-                "repair the cluster or the network connection to it, and try again",
-            ));
-        }
+        reasons.extend(found.refusals());
 
         let verdict = if !reasons.is_empty() {
             PlanVerdict::Refused
@@ -230,7 +223,7 @@ impl PlanView {
             server_versions: ServerVersions::of(plan, |_| None),
             notes: Vec::new(),
             erases: planned_erasure(spec.operation(), request, plan, now),
-            schedule: schedule::line(request, now),
+            schedule: schedule::line(request, now, TimeZone::UTC),
             fallback_types: request.fallback_types.clone().unwrap_or_default(),
             requested_types: request.types_to_try(),
             superseded: None,
@@ -242,6 +235,23 @@ impl PlanView {
         view.node_steps = view.list_node_steps();
         view.notes = view.list_notes(plan);
         view
+    }
+
+    /// Shows the start time in this zone.
+    pub fn set_zone(&mut self, request: &UpdateRequested, now: Timestamp, zone: TimeZone) {
+        self.schedule = schedule::line(request, now, zone);
+    }
+
+    /// Names the resizes that run before and after a booking.
+    pub fn note_other_resizes(&mut self, preceding: &[String], following: &[String]) {
+        if !preceding.is_empty() {
+            let text = format!("the {}; this plan assumes its result", preceding.join(", then the "));
+            self.notes.push(Fact::option("Before it", &text));
+        }
+        if !following.is_empty() {
+            let text = format!("the {}, which this does not cancel", following.join(", then the "));
+            self.notes.push(Fact::option("After it", &text));
+        }
     }
 
     /// Whether the plan is refused, unless its only obstacle is a change freeze or the lack of a worker.
@@ -461,7 +471,7 @@ note     diskUnknown: unknown: x
             ),
         ];
         for (window, not_before, expected) in rows {
-            assert_eq!(not_yet(&UpdateRequested { window, not_before, ..request() }, now), expected);
+            assert_eq!(not_yet(&UpdateRequested { window, not_before, ..request() }, now, TimeZone::UTC), expected);
         }
     }
 

@@ -26,8 +26,8 @@ pub(super) fn due_start(request: &UpdateRequested, now: Timestamp) -> Timestamp 
 }
 
 /// One line with each scheduling option that the request sets. `None` if it sets none.
-pub(super) fn line(request: &UpdateRequested, now: Timestamp) -> Option<String> {
-    let start = request.not_before.map(|at| describe_start(at, now));
+pub(super) fn line(request: &UpdateRequested, now: Timestamp, zone: TimeZone) -> Option<String> {
+    let start = request.not_before.map(|at| describe_start(at, now, zone));
     let window = describe_window(request, now);
     let gates: Vec<String> = request.gates.iter().flatten().map(ToString::to_string).collect();
     let gates = (!gates.is_empty()).then(|| format!("waits for approval at {}", gates.join(", ")));
@@ -39,8 +39,8 @@ pub(super) fn line(request: &UpdateRequested, now: Timestamp) -> Option<String> 
     (!parts.is_empty()).then(|| parts.join("; "))
 }
 
-fn describe_start(not_before: Timestamp, now: Timestamp) -> String {
-    let zoned = not_before.to_zoned_datetime(TimeZone::UTC);
+fn describe_start(not_before: Timestamp, now: Timestamp, zone: TimeZone) -> String {
+    let zoned = not_before.to_zoned_datetime(zone);
     if not_before > now {
         format!("starts {}", in_words(&zoned, now))
     } else {
@@ -79,7 +79,7 @@ pub fn past_start(request: &UpdateRequested, now: Timestamp) -> Option<PlannedCh
 }
 
 /// Describes when the update will start, if its maintenance window or `notBefore` delays it.
-pub fn not_yet(request: &UpdateRequested, now: jiff::Timestamp) -> Option<String> {
+pub fn not_yet(request: &UpdateRequested, now: Timestamp, zone: TimeZone) -> Option<String> {
     let earliest = earliest_start(request, now);
     if let Some(window) = &request.window
         && !is_open(window, earliest)
@@ -88,7 +88,7 @@ pub fn not_yet(request: &UpdateRequested, now: jiff::Timestamp) -> Option<String
         return Some(format!("no node is updated until the maintenance window opens: {}", in_words(&at, now)));
     }
     if earliest > now {
-        let at = earliest.to_zoned_datetime(TimeZone::UTC);
+        let at = earliest.to_zoned_datetime(zone);
         return Some(format!("the update starts {}", in_words(&at, now)));
     }
     None

@@ -1,11 +1,9 @@
 //! The first lines of an update's status.
 
-use jiff::tz::TimeZone;
-
 use crate::advice::status::UpdateStatus;
 use crate::event::window::date;
 use crate::recorded::update_state::UpdateState;
-use crate::text::operation::options;
+use crate::text::operation::{options, request_options};
 use crate::text::screen::{Form, Screen, Text, ago};
 use crate::text::short_seconds;
 
@@ -16,14 +14,20 @@ impl UpdateStatus {
         let mut screen = Screen::of_lines([self.headline()]);
         screen.push_all(self.requested_by());
         screen.push_all(self.taken_over_by());
+
+        let booked = self.short.booked.as_ref();
+        let mut options = progress.spec.as_ref().map(options).unwrap_or_default();
+        options.extend(booked.map(request_options).unwrap_or_default());
+        if !options.is_empty() && (form == Form::Full || booked.is_some()) {
+            screen.push(format!("options: {}", options.join(", ")));
+        }
+        if booked.is_some() && self.start_time().is_some() {
+            screen.push(format!("to move it: esdb-rollout start --supersede {} --not-before TIME", progress.update));
+        }
         if form == Form::Short {
             return screen;
         }
 
-        let options = progress.spec.as_ref().map(options).unwrap_or_default();
-        if !options.is_empty() {
-            screen.push(format!("options: {}", options.join(", ")));
-        }
         screen.push_all(progress.worker.as_ref().map(|worker| format!("worker: {worker}")));
         screen.push_all(progress.ended_at.map(|at| at.strftime("ended: %F %T UTC").to_string()));
         screen.push_all(self.counts());
@@ -68,9 +72,7 @@ impl UpdateStatus {
         let when = ago(progress.requested_at?, self.status.at);
         let by = progress.requester().map(|by| format!(" by {by}")).unwrap_or_default();
         let why = progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-        let start = self.short.not_before.filter(|start| *start > self.status.at);
-        let start =
-            start.map(|start| format!(", for {}", date(&start.to_zoned_datetime(TimeZone::UTC), self.status.at)));
+        let start = self.start_time().map(|start| format!(", for {}", date(start, self.status.at)));
 
         let requested = Text::from(format!("Requested {when}")).then(Text::quoted(&by));
         Some(requested.then(start.unwrap_or_default()).then(Text::quoted(&why)))

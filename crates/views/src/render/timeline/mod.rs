@@ -15,7 +15,7 @@ use crate::recorded::origins;
 use crate::recorded::why::Why;
 use crate::text::attribution::Attribution;
 use crate::text::gate::gate_name;
-use crate::text::operation::{change_noun, options, preposition};
+use crate::text::operation::{change_noun, options, preposition, request_options};
 use crate::text::screen::{Form, Screen, Text};
 use crate::text::{names, plain, short_seconds};
 use crate::update::{History, describe_foreign_change};
@@ -288,7 +288,9 @@ fn request(e: &UpdateRequested) -> String {
         format!("{} {} {}", change_noun(spec), preposition(&spec.operation), e.cluster),
         optional(&e.target_instance_type, |t| format!("to {t}")),
         optional(&e.nodes, |nodes| format!("nodes {}", names(nodes))),
+        optional(&e.not_before, |start| format!("booked for {start:.0}")),
         join(options(spec)),
+        join(request_options(e)),
         by_and_why(&e.by, &e.why),
     ])
 }

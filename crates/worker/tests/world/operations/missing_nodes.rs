@@ -384,12 +384,14 @@ async fn a_later_successor_tells_a_dropped_voter_from_a_configured_replica() {
 
     old.until("ApprovalAwaited", 1).await;
     fail(&rig, World::shutdown, &[FOLLOWER, REPLICA], DROPPED).await;
-    let rejected = submit(&old, resize(), json!({ "supersedes": old.update, "planDigest": "0".repeat(16) })).await;
+    let unplanned = submit(&old, resize(), json!({ "supersedes": old.update })).await;
     assert_eq!(old.until_end(LIMIT).await.status()["notRunning"], json!(["esdb-2", "esdb-4"]));
 
-    rejected.until("UpdateRejected", 1).await;
-    let update = submit(&rejected, resize(), json!({})).await;
+    // Its survey waits for the dead nodes.
+    unplanned.until("WorkerAssigned", 1).await;
+    let update = submit(&unplanned, resize(), json!({ "supersedes": unplanned.update })).await;
     let stream = approve_and_end(&update).await;
+    assert_eq!(unplanned.read().await.count("UpdatePlanned"), 0);
     assert_eq!(stream.verdict(), "completed", "{stream}");
     assert!(rig.world.with(|w| w.live(FOLLOWER)), "{stream}");
 }

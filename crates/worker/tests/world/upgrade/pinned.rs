@@ -19,7 +19,7 @@ use super::recorded;
 /// A refactoring must not change these. After an intended change of the status or the history, copy the new values.
 const HASHES: [(&str, &str); 14] = [
     ("041cec58", "bea5fa34d4b3a1b1"),
-    ("285868a2", "7a692500939a04d9"),
+    ("285868a2", "f527f696e8d355f1"),
     ("2d43545f", "2dc8b03a0af25d33"),
     ("4791637c", "7967518f25196da9"),
     ("4c36f8f3", "42b4cbc0292012ae"),

@@ -1,8 +1,9 @@
 //! Requests that wait unadmitted, for their start time or for a busy cluster.
 
 use esdb_rollout_core::codec::encode_admission;
-use esdb_rollout_core::event::{Admission, AdmissionEvent, PauseRequested, RollbackRequested};
+use esdb_rollout_core::event::{Admission, AdmissionEvent, PauseRequested, Reason, RollbackRequested, Run};
 use esdb_rollout_store::reads::recent_admissions;
+use esdb_rollout_worker::{Job, RunResult, Terms};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 use tokio::time::sleep;
@@ -99,14 +100,16 @@ async fn a_booking_never_undoes_an_emergency_resize_even_to_fridays_type() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_booking_that_is_over_a_day_overdue_is_rejected() {
+async fn a_request_that_is_over_a_day_overdue_is_rejected() {
     let fleet = Fleet::new(33, 1, vec![]);
     let missed = fleet.submit(0, 1, resize_at(LARGER, 1)).await;
     let late = fleet.submit(0, 2, resize_at(LARGE, 10)).await;
+    let forgotten = fleet.submit(0, 3, json!({ "targetInstanceType": LARGER })).await;
     sleep(Duration::from_mins(24 * 60 + 5)).await;
 
     let _worker = fleet.spawn("w0", 0, Limits::default());
     assert_rejected(&missed, "startMissed").await;
+    assert_rejected(&forgotten, "startMissed").await;
     late.until_end(LIMIT).await.assert_completed();
     assert_eq!(admitted(&late).await, [late.update]);
 }
@@ -241,4 +244,38 @@ async fn an_update_that_an_older_worker_has_scheduled_still_runs() {
     let _worker = fleet.spawn("w0", 1, Limits::default());
     let stream = scheduled.until_end(LIMIT).await.assert_completed();
     assert!(stream.state().accepted_at.unwrap() >= minute(10), "{stream}");
+}
+
+/// Commands that succeed at once, and restart nothing.
+struct Settings;
+
+#[async_trait::async_trait]
+impl esdb_rollout_worker::Commands for Settings {
+    fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
+        Ok(Terms::new(Duration::from_mins(1), false))
+    }
+
+    async fn run(&self, _: Job) -> RunResult {
+        RunResult::new(None, Vec::new())
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_booked_command_replaces_no_arguments_of_a_later_unplanned_one() {
+    let fleet = Fleet::new(40, 1, vec![]);
+    let set = |value: &str, node: &str, start: Option<i64>| {
+        let run = json!({ "command": "set", "arguments": { "value": value } });
+        json!({ "strategy": "Command", "run": run, "nodes": [node], "notBefore": start.map(minute) })
+    };
+    let outdated = fleet.submit(0, 1, set("100", "esdb-4", Some(4))).await;
+    let equal = fleet.submit(0, 2, set("900", "esdb-4", Some(4))).await;
+    let elsewhere = fleet.submit(0, 3, set("100", "esdb-2", Some(4))).await;
+    let planned = fleet.submit(0, 4, set("500", "esdb-2", Some(2))).await;
+    let urgent = fleet.submit(0, 5, set("900", "esdb-4", None)).await;
+    let _worker = urgent.spawn_with(fleet.worker("w0", 0, Limits::default()), std::sync::Arc::new(Settings));
+
+    for update in [urgent, planned, equal, elsewhere] {
+        update.until_end(LIMIT).await.assert_completed();
+    }
+    assert_rejected(&outdated, "overwritesLaterCommand").await;
 }

@@ -98,7 +98,7 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
             screen.push(format!("These are the recorded types{cause}."));
             screen.push_all(outages);
             screen.push_all(gates_line(request.gates.as_deref().unwrap_or_default()));
-            screen.push_all(not_yet(request, clock.wall()).map(|when| format!("It waits: {when}")));
+            screen.push_all(not_yet(request, clock.wall(), clock.zone()).map(|when| format!("It waits: {when}")));
         }
     }
 

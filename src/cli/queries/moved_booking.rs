@@ -1,0 +1,115 @@
+//! Reads the request of `start` or `plan`, which may move or replace a booking.
+
+use crate::app::failure::Failure;
+use crate::app::names::cluster_named;
+use crate::app::request::Submission;
+use crate::app::request_differences::differences_with_conditions;
+use crate::cli::args::operation::OperationArgs;
+use crate::cli::args::request::RequestArgs;
+use crate::cli::named;
+use crate::cli::output::print::note;
+use crate::config::Config;
+use crate::domain::ids::{NodeTypes, Revision};
+use crate::event::{CheckWaived, UpdateRequested};
+use crate::plan::Waiver;
+use crate::ports::{Clock, EventLog};
+use crate::store::calendar::Calendar;
+use crate::store::summaries::admitted_since;
+use crate::store::tracked::Tracked;
+use crate::update::admission::LaterChanges;
+use crate::views::booking::notice;
+use crate::views::plain;
+
+/// Returns the submission, and the booking that it only moves.
+pub(crate) async fn read_submission(
+    args: &RequestArgs,
+    operation: &OperationArgs,
+    config: &Config,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(Submission, Option<Tracked>), Failure> {
+    let Some(superseded) = named::superseded(args, config, log, clock).await? else {
+        return Ok((operation.request(args, None, config)?, None));
+    };
+
+    let has_operation =
+        args.strategy.is_some() || args.target_type.is_some() || args.from.is_some() || operation.run.is_some();
+    if has_operation || args.not_before.is_none() {
+        let submission = operation.request(args, Some(superseded), config)?;
+        note_differences(&Tracked::read_if_any(log, clock, superseded).await?, &submission);
+        return Ok((submission, None));
+    }
+
+    let old = Tracked::read(log, clock, superseded).await?;
+    let mut kept = movable(&old, log, clock).await?;
+    if let Some(name) = &args.cluster {
+        kept.request.cluster = cluster_named(name, config);
+    }
+    let submission = operation.request_moving(Some(kept), args, Some(superseded), config)?;
+    Ok((submission, Some(old)))
+}
+
+/// What a move keeps of a booking.
+async fn movable(old: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Result<Submission, Failure> {
+    let id = old.update;
+    let progress = old.progress(clock);
+    let Some(booking) = old.booking() else {
+        let found =
+            format!("update {id} cannot be moved, because it is no waiting booking ({})", progress.state_word());
+        return Err(Failure::refused(found).with_remedy("to see the bookings: esdb-rollout list"));
+    };
+
+    // The new request would accept the change that has voided this one.
+    let calendar = Calendar::read(&booking.request.cluster, None, log, clock).await?;
+    if let Some(outlook) = calendar.outlook(id)
+        && outlook.is_void()
+    {
+        let notice = notice(&progress, booking, outlook, clock.wall(), &clock.zone());
+        return Err(Failure::refused(notice.advice(clock.wall())).during("nothing was moved"));
+    }
+
+    let as_event = |Waiver { check, node, until, by, why, .. }| CheckWaived {
+        answers: Revision(0),
+        check: Some(check),
+        node,
+        until,
+        by,
+        why,
+    };
+    let waivers = old.state().waivers.iter().cloned().map(as_event).collect();
+    Ok(Submission::new(UpdateRequested { by: None, ..booking.request.clone() }, waivers))
+}
+
+/// Refuses to move a booking that is void because of the nodes' present `types`, which no history may explain.
+pub(crate) async fn refuse_if_outdated(
+    old: &Tracked,
+    types: &NodeTypes,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    let Some(booking) = old.booking() else { return Ok(()) };
+    let admitted = admitted_since(log, &booking.request.cluster, old.state().request_order).await?;
+    let changes = LaterChanges::new(old.as_recent(), &admitted);
+    let Some(reason) = changes.and_then(|changes| changes.refusal(types)) else { return Ok(()) };
+
+    let remedy = format!("to keep it, book it again: `{}`", booking.renewal(old.update, clock.wall()));
+    Err(Failure::refused(reason.found).with_remedy(remedy).during("nothing was moved"))
+}
+
+/// A request with an operation keeps nothing of the booking that it replaces.
+fn note_differences(old: &Tracked, submission: &Submission) {
+    if old.booking().is_none() {
+        return;
+    }
+
+    let mut lines = differences_with_conditions(old, &submission.request);
+    for Waiver { check, .. } in &old.state().waivers {
+        if submission.waivers.iter().all(|waiver| waiver.check.as_ref() != Some(check)) {
+            lines.push(format!("--waive: {check} in that update, not in this command"));
+        }
+    }
+    if !lines.is_empty() {
+        note(&format!("this differs from the booking {} that it replaces:", old.update));
+        lines.iter().for_each(|line| note(&format!("  {}", plain(line))));
+    }
+}
