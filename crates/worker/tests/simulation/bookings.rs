@@ -1,8 +1,10 @@
-//! Operators who book further resizes, cancel them, and resize in an emergency.
+//! Operators who book further resizes, move, cancel or forget them, and resize in an emergency or in the console.
 
 use std::time::Duration;
 
-use esdb_rollout_sim::world::Random;
+use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_sim::model::Fault;
+use esdb_rollout_sim::world::{Random, World};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -17,6 +19,13 @@ pub const IN_AN_EMERGENCY: &str = "eve";
 
 const EMERGENCY: Uuid = Uuid::from_u128(0xabc0_4100);
 const REPEAT: Uuid = Uuid::from_u128(0xabc0_4110);
+
+/// The request that nobody has picked up for a day. Simulating that day would take minutes, so it is read as that old.
+pub const FORGOTTEN: Uuid = Uuid::from_u128(0xabc0_4120);
+pub const FORGOTTEN_FOR: Duration = Duration::from_hours(25);
+
+/// What is added to the number of a booking that is moved. It keeps the number even or odd.
+const MOVED: u8 = 16;
 
 const MISTYPED: &str = "m6i.larg";
 
@@ -38,12 +47,41 @@ pub enum BookingAct {
     /// Repeats a booking under another ID.
     Repeats(u8),
     Cancels(u8),
+    /// Supersedes a booking with one that differs only in its start time.
+    Moves {
+        number: u8,
+        starts_in: Duration,
+    },
+    /// Requests a resize that is [`FORGOTTEN`].
+    Forgets(&'static str),
+    /// Changes a node's type, unless an update is active.
+    ResizesInConsole(usize, &'static str),
     /// Requests a resize that starts now, and supersedes the active update.
     Emergency(&'static str),
 }
 
 fn id(number: u8) -> Uuid {
     Uuid::from_u128(0xabc0_4000 + u128::from(number))
+}
+
+/// Makes the forgotten request as old as it is meant to be.
+pub fn age(event: &mut StoredEvent) {
+    if is_forgotten(event) {
+        event.created -= FORGOTTEN_FOR;
+    }
+}
+
+pub fn is_forgotten(event: &StoredEvent) -> bool {
+    event.event_type == "UpdateRequested" && event.stream.as_str().ends_with(&FORGOTTEN.to_string())
+}
+
+/// The metadata of a request. Bookings with an even number come from a client that sees the nodes' types.
+pub fn metadata(update: Uuid, w: &World) -> Value {
+    if !(0..2 * MOVED).step_by(2).any(|number| id(number) == update) {
+        return Value::Null;
+    }
+    let types = (0..w.node_count()).map(|n| (format!("esdb-{}", n + 1), json!(w.instance_type(n))));
+    json!({ "nodeTypes": serde_json::Map::from_iter(types) })
 }
 
 impl BookingAct {
@@ -81,6 +119,14 @@ impl BookingAct {
                 kind: "CancelRequested",
                 data: json!({ "by": "ann" }),
             }),
+            Self::Moves { number, starts_in } => {
+                let mut data = c.histories.get(&id(number))?[0].data.clone();
+                data["notBefore"] = json!(START + now + starts_in);
+                data["supersedes"] = json!(id(number));
+                request(id(number + MOVED), data)
+            }
+            Self::Forgets(target) => request(FORGOTTEN, resize_to(target)),
+            Self::ResizesInConsole(..) => None,
             Self::Emergency(target) => {
                 let mut data = resize_to(target);
                 data["by"] = json!(IN_AN_EMERGENCY);
@@ -142,10 +188,28 @@ pub fn draw(s: &mut Scenario) {
         s.acts.extend((0..s.workers).map(|worker| (at, Act::RetireWorker(worker))));
     }
     add_accidents(s, &mut Random::named(s.seed, "admission"));
+    add_changes_of_mind(s, &mut Random::named(s.seed, "calendar"));
     s.acts.sort_by_key(|(at, _)| *at);
 
     s.steered = true;
     s.ends_within *= 4 + u32::from(count);
+}
+
+fn add_changes_of_mind(s: &mut Scenario, r: &mut Random) {
+    if r.percent(40) {
+        let moves = BookingAct::Moves { number: 0, starts_in: r.millis(0, 300_000) };
+        s.acts.push((r.millis(5_000, 90_000), Act::Booking(moves)));
+    }
+    if r.percent(30) {
+        s.acts.push((r.millis(0, 120_000), Act::Booking(BookingAct::Forgets(OLD))));
+    }
+
+    // The judge tells the console's change from no other one outside the product.
+    let has_other_change = s.world.faults.iter().any(|fault| matches!(fault, Fault::SomebodyChangesType { .. }));
+    if r.percent(50) && !has_other_change {
+        let resizes = BookingAct::ResizesInConsole(r.below(s.world.voters as u64) as usize, SECOND_TYPE);
+        s.acts.push((r.millis(30_000, 240_000), Act::Booking(resizes)));
+    }
 }
 
 fn add_accidents(s: &mut Scenario, r: &mut Random) {
@@ -181,16 +245,25 @@ pub fn book_with_accidents(s: &mut Scenario) {
     s.steered = true;
 }
 
-/// Books the scenario's own resize, and three more. The first of these is voided by the second, which waits for the
-/// cluster. The third misses its limit.
+/// Books the scenario's own resize, and three more. The first of these is moved, and then voided by the second, which is
+/// unplanned, and waits for the cluster. The third misses its limit. One more request has been forgotten.
 pub fn book_a_weekend(s: &mut Scenario) {
     let seconds = Duration::from_secs;
     s.request["notBefore"] = json!(START + seconds(5));
 
-    let bookings = [(OLD, 150, None), (SECOND_TYPE, 10, Some(seconds(3600))), (TARGET, 10, Some(seconds(10)))];
-    for (number, (target, starts_in, limit)) in (0..).zip(bookings) {
-        let books = BookingAct::Books { number, target, starts_in: Some(seconds(starts_in)), limit };
-        s.acts.push((seconds(1 + u64::from(number)), Act::Booking(books)));
-    }
+    let books = |number, target, starts_in: Option<u64>, limit: Option<u64>| BookingAct::Books {
+        number,
+        target,
+        starts_in: starts_in.map(seconds),
+        limit: limit.map(seconds),
+    };
+    let acts = [
+        (1, books(0, OLD, Some(600), None)),
+        (2, BookingAct::Forgets(OLD)),
+        (3, books(2, TARGET, Some(10), Some(10))),
+        (4, BookingAct::Moves { number: 0, starts_in: seconds(150) }),
+        (10, books(1, SECOND_TYPE, None, Some(3600))),
+    ];
+    s.acts.extend(acts.map(|(at, act)| (seconds(at), Act::Booking(act))));
     s.steered = true;
 }

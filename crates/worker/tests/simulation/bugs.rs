@@ -222,6 +222,12 @@ pub enum Bug {
     IgnoresTheStartLimit,
     /// Takes an emergency resize for one that was requested before the booking.
     OverwritesALaterResize,
+    /// Does not read the types that a booking's requester saw.
+    OverlooksTheConsole,
+    /// Takes a planned resize for an unplanned one.
+    VoidsPlannedBookings,
+    /// Runs a request that is over a day old.
+    RunsAForgottenRequest,
     /// Takes a rollback for a new resize, so that it does not compare the types after a deletion.
     OverwritesADeletedResize,
 }
@@ -336,6 +342,9 @@ impl Bug {
         (Bug::RunsARepeatedBooking, "booked once"),
         (Bug::IgnoresTheStartLimit, "start limit"),
         (Bug::OverwritesALaterResize, "later resize"),
+        (Bug::OverlooksTheConsole, "later resize"),
+        (Bug::VoidsPlannedBookings, "voided"),
+        (Bug::RunsAForgottenRequest, "forgotten"),
         (Bug::OverwritesADeletedResize, "later resize"),
     ];
 }

@@ -827,6 +827,8 @@ impl Play {
             let id = Uuid::from_u128(0xc0_0000 + u128::from(self.commands));
             let metadata = if stream == UpdateId(REQUEST_FOR_THE_COPY).stream() {
                 json!({ "clusterMembers": Vec::from_iter(restored_copy::addresses().iter().map(ToString::to_string)) })
+            } else if let Some(update) = UpdateId::from_stream(&stream) {
+                self.shared.cluster.with(|w| crate::bookings::metadata(update.0, w))
             } else {
                 serde_json::Value::Null
             };
@@ -1036,6 +1038,12 @@ impl Play {
             }
             Act::ThawCluster => self.append(FREEZES.into(), "ClusterThawed", json!({ "by": "ann" })),
             Act::Command(command) => self.send_command(command),
+            Act::Booking(crate::bookings::BookingAct::ResizesInConsole(n, to)) => {
+                if self.shared.observe(|c, w| c.resizes_in_console(w, n, to)) {
+                    self.shared.note(format_args!("somebody resizes node {n} to {to} in the console"));
+                    self.shared.cluster.with(|w| w.resize_in_console(n, to));
+                }
+            }
             Act::Booking(act) => {
                 self.has_bookings = true;
                 if let Some(append) = self.shared.observe(|c, w| act.append(&self.scenario, c, w.now())) {

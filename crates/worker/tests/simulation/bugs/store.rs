@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::Bug;
-use crate::bookings::IN_AN_EMERGENCY;
+use crate::bookings::{FORGOTTEN_FOR, IN_AN_EMERGENCY, is_forgotten};
 use crate::invariants::{FREEZES, START};
 use crate::ports::FaultyPorts;
 
@@ -26,6 +26,9 @@ impl Bug {
             (Bug::RunsARepeatedBooking, "UpdateRequested") => {
                 event.data["nodeTimeoutSeconds"] = json!(600 + event.id.as_u128() % 1000);
             }
+            (Bug::OverlooksTheConsole, "UpdateRequested") => event.metadata = Value::Null,
+            (Bug::VoidsPlannedBookings, "UpdateReleased") => event.data["summary"]["planned"] = json!(false),
+            (Bug::RunsAForgottenRequest, _) if is_forgotten(event) => event.created += FORGOTTEN_FOR,
             (Bug::ForgetsTheWaitingRequests, "IndexMarked") => event.data["nextEntry"] = json!(1000),
             (Bug::OverwritesALaterResize, "UpdateReleased") => event.data["summary"] = Value::Null,
             (_, "UpdateRequested") => self.reads_request(&mut event.data),

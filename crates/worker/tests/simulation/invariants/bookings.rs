@@ -7,6 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 use uuid::Uuid;
 
 use super::{Checker, Entry, MINUTE, START, has_event, short};
+use crate::bookings::FORGOTTEN;
 use crate::deleted_resize::{DELETED, FOLLOW_UP};
 use crate::scenario::{OLD, TARGET};
 use crate::undo::SECOND_TYPE;
@@ -24,12 +25,17 @@ pub struct BookingTruth {
     types_at_admission: Vec<String>,
     /// In the order of the releases.
     changes: Vec<TypeChange>,
+    /// The requests whose metadata was outdated when they were committed.
+    with_outdated_types: Vec<Uuid>,
 }
 
-/// An instance had another type at an update's release than at its admission.
+/// An instance had another type at an update's release than at its admission, or was resized in the console.
 #[derive(Debug)]
 struct TypeChange {
-    update: Uuid,
+    /// `None` for the console.
+    update: Option<Uuid>,
+    /// How many requests had been committed by then.
+    requests_before: usize,
     node: usize,
     from: String,
     to: String,
@@ -58,8 +64,14 @@ impl Checker {
         let before = std::mem::replace(&mut self.bookings.types_at_admission, types.clone());
         if kind != "UpdateAdmitted" {
             let changed = before.into_iter().zip(types).enumerate().filter(|(_, (from, to))| from != to);
-            self.bookings.changes.extend(changed.map(|(node, (from, to))| TypeChange { update, node, from, to }));
+            let requests_before = self.bookings.requested.len();
+            for (node, (from, to)) in changed {
+                self.bookings.changes.push(TypeChange { update: Some(update), requests_before, node, from, to });
+            }
             return;
+        }
+        if update == FORGOTTEN {
+            self.violation("forgotten", w.now(), format!("{} is admitted after a day", short(update)));
         }
 
         let Some(request) = self.histories.get(&update).and_then(|history| history.first()) else { return };
@@ -69,6 +81,19 @@ impl Checker {
         {
             self.violation("booked", w.now(), format!("{} holds the cluster before {start}", short(update)));
         }
+    }
+
+    /// Whether the console may change the type now, which it then does.
+    pub fn resizes_in_console(&mut self, w: &World, node: usize, to: &str) -> bool {
+        let from = w.instance_type(node).to_owned();
+        if self.active.is_some() || from == to || self.nodes[node].type_changed_externally {
+            return false;
+        }
+
+        let requests_before = self.bookings.requested.len();
+        self.bookings.changes.push(TypeChange { update: None, requests_before, node, from, to: to.to_owned() });
+        self.operator_changed_type(node);
+        true
     }
 
     /// `served`: checks a run that has exceeded its time limit. A request may rightly wait for an active update.
@@ -85,6 +110,9 @@ impl Checker {
     pub(super) fn check_booking(&mut self, w: &World, update: Uuid, entry: &Entry) {
         if entry.revision == 0 {
             self.bookings.requested.push(update);
+            if entry.metadata["nodeTypes"] != crate::bookings::metadata(update, w)["nodeTypes"] {
+                self.bookings.with_outdated_types.push(update);
+            }
         }
         if let Some(fault) = self.overwritten_deleted_resize(w, update, entry) {
             self.violation("later resize", w.now(), fault);
@@ -110,6 +138,22 @@ impl Checker {
         if let Some(fault) = self.overwritten_resize(w, update, entry) {
             self.violation("later resize", w.now(), fault);
         }
+        if is_rejection(entry, "overwritesLaterResize") && !self.may_be_void(update) {
+            self.violation("voided", w.now(), format!("{} is rejected without an unplanned change", short(update)));
+        }
+    }
+
+    /// Whether anything but a planned or earlier request may have changed a type.
+    fn may_be_void(&self, update: Uuid) -> bool {
+        let mut later = self.bookings.requested.iter().skip_while(|other| **other != update).skip(1);
+        let is_cause = |other: &Uuid| {
+            let request = &self.histories[other][0];
+            let is_planned = start_time(request).is_some_and(|start| start > START + request.at);
+            !is_planned && self.bookings.changes.iter().any(|change| change.update == Some(*other))
+        };
+        later.any(is_cause)
+            || self.nodes.iter().any(|node| node.type_changed_externally)
+            || self.bookings.with_outdated_types.contains(&update)
     }
 
     /// The time by the workers' clock, or the true time while that is over a minute wrong.
@@ -167,26 +211,34 @@ impl Checker {
         Some(format!("{} repeats {}", short(update), short(*first)))
     }
 
-    /// A booking shrinks no instance that later requests without a start time have left with another type than they
-    /// found.
+    /// A booking only enlarges an instance that unplanned changes have left with another type than they found. A change
+    /// in the console counts if its requester saw the types.
     fn overwritten_resize(&self, w: &World, update: Uuid, entry: &Entry) -> Option<String> {
         let request = &self.histories[&update][0];
         if entry.kind != "TypeModificationRequested" || request.data.get("rollbackOf").is_some() {
             return None;
         }
-        let n = self.node_of(entry).filter(|n| !self.nodes[*n].type_changed_externally)?;
+        let n = self.node_of(entry)?;
+        let changes = Vec::from_iter(self.bookings.changes.iter().filter(|change| change.node == n));
+        let knows_the_console = request.metadata["nodeTypes"].is_object() && changes.iter().any(|c| c.update.is_none());
+        if self.nodes[n].type_changed_externally && !knows_the_console {
+            return None;
+        }
 
-        let later = self.bookings.requested.iter().skip_while(|other| **other != update).skip(1);
-        let later = Vec::from_iter(later.filter(|other| start_time(&self.histories[other][0]).is_none()));
-        let mut changes =
-            self.bookings.changes.iter().filter(|change| change.node == n && later.contains(&&change.update));
-        let first = changes.clone().next()?;
-        let last = changes.next_back()?;
+        let place = |update| self.bookings.requested.iter().position(|other| *other == update);
+        let is_unplanned = |change: &&&TypeChange| match change.update {
+            Some(other) => place(other) > place(update) && start_time(&self.histories[&other][0]).is_none(),
+            None => Some(change.requests_before) > place(update),
+        };
+        let latest_first = Vec::from_iter(changes.iter().rev().take_while(is_unplanned));
+        let last = latest_first.first()?;
+        let first = latest_first.last()?;
 
         let size = |instance_type: &str| [OLD, TARGET, SECOND_TYPE].iter().position(|known| *known == instance_type);
         let is_shrunk = size(request.text("targetInstanceType")) < size(&last.to);
-        let is_overwritten = last.to == w.instance_type(n) && last.to != first.from && is_shrunk;
-        is_overwritten.then(|| format!("{} has {} from the later {}", self.names[n], last.to, short(last.update)))
+        let cause = last.update.map_or("the console".to_owned(), short);
+        (is_shrunk && last.to == w.instance_type(n) && last.to != first.from)
+            .then(|| format!("{} has {} from {cause}", self.names[n], last.to))
     }
 
     /// The follow-up of an earlier resize changes no instance that still has the type which a deleted one gave it.
@@ -202,7 +254,7 @@ impl Checker {
 
     pub(super) fn has_type_of_deleted_resize(&self, w: &World, n: usize) -> bool {
         let is_its_change =
-            |change: &TypeChange| change.update == DELETED && change.node == n && change.to == SECOND_TYPE;
+            |change: &TypeChange| change.update == Some(DELETED) && change.node == n && change.to == SECOND_TYPE;
         w.instance_type(n) == SECOND_TYPE && self.bookings.changes.iter().any(is_its_change)
     }
 }

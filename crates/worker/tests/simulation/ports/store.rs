@@ -284,6 +284,7 @@ impl wrapper::LogWrapper for FaultyPorts {
             self.report_contact(stream);
         }
 
+        answer.iter_mut().flatten().for_each(crate::bookings::age);
         if let (Some(bug), Ok(events)) = (self.shared.bug, &mut answer) {
             let own_ids = self.own_ids.lock().unwrap();
             for event in events {

@@ -106,7 +106,7 @@ pub struct Setup {
     pub undone: bool,
     /// Whether it is rolled back or retried after a later resize, whose history is deleted.
     pub overtaken: bool,
-    /// Whether the update is booked, and three more bookings follow.
+    /// Whether the update is booked, and more bookings, a move and a forgotten request follow.
     pub booked: bool,
     /// Whether bookings are repeated, mistyped and supersede it, and the checkpoint is deleted while they wait.
     pub accidents: bool,

@@ -51,6 +51,22 @@ pub fn emergency_after_a_booking(seed: u64) -> Scenario {
     s
 }
 
+pub fn console_after_a_booking(seed: u64) -> Scenario {
+    let mut s = requesting(seed, json!({ "notBefore": crate::invariants::START + 120 * SECOND }));
+    let books = BookingAct::Books { number: 0, target: OLD, starts_in: Some(20 * SECOND), limit: None };
+    s.acts =
+        vec![(SECOND, Act::Booking(books)), (5 * SECOND, Act::Booking(BookingAct::ResizesInConsole(0, SECOND_TYPE)))];
+    s
+}
+
+pub fn monday_before_friday(seed: u64) -> Scenario {
+    let mut s = requesting(seed, json!({}));
+    let monday = BookingAct::Books { number: 0, target: OLD, starts_in: Some(60 * SECOND), limit: None };
+    let friday = BookingAct::Books { number: 1, target: SECOND_TYPE, starts_in: Some(20 * SECOND), limit: None };
+    s.acts = vec![(SECOND, Act::Booking(monday)), (5 * SECOND, Act::Booking(friday))];
+    s
+}
+
 pub fn rollback_after_a_deleted_resize(seed: u64) -> Scenario {
     let mut s = Scenario::calm(seed);
     crate::deleted_resize::add(&mut s);
