@@ -7,6 +7,7 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::calendar::Calendar;
 use crate::store::tracked::Tracked;
 use crate::store::waiting::{self, Search};
+use crate::update::booking::Outlook;
 use crate::views::booking::{self, notice};
 use crate::views::notice::Notice;
 
@@ -38,6 +39,22 @@ pub(crate) async fn forecasts(
         Some(Forecast { notice, is_void: outlook.is_void(), tracked })
     };
     Ok(calendar.bookings.into_iter().filter_map(forecast).collect())
+}
+
+/// The notice that a booking will be rejected because of an unplanned change.
+pub(crate) async fn overwrite_notice(
+    tracked: &Tracked,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Option<Notice>, ReadError> {
+    let Some(booking) = tracked.booking() else { return Ok(None) };
+    let calendar = Calendar::read(&booking.request.cluster, None, log, clock).await?;
+    Ok(match calendar.outlook(tracked.update) {
+        Some(outlook @ (Outlook::Overwrites(_) | Outlook::Overtaken)) => {
+            Some(notice(&tracked.progress(clock), booking, outlook, clock.wall(), &clock.zone()))
+        }
+        Some(_) | None => None,
+    })
 }
 
 /// Names a booking, or the active update.

@@ -108,7 +108,7 @@ impl News {
 
         let (subject, causes) = match self {
             Self::Booked => (format!("{what} is booked for {start}"), Vec::new()),
-            Self::Moved(_) => (format!("a booking has moved: {what} is now booked for {start}"), Vec::new()),
+            Self::Moved(_) => (format!("a booking has changed: {what} is now booked for {start}"), Vec::new()),
             Self::Cancelled => (format!("the {what} that was booked for {start} is cancelled"), Vec::new()),
             Self::AtRisk(causes) => {
                 (format!("the booked {what} would not start on {start}"), causes.iter().map(Why::of_reason).collect())
@@ -120,7 +120,8 @@ impl News {
             Self::Rejected => {
                 (format!("the {kind} {what} was rejected"), progress.reasons.iter().map(Why::of_reason).collect())
             }
-            Self::Settled => (format!("the {kind} {what} no longer waits"), Vec::new()),
+            Self::Settled if state.plan.is_some() => (format!("the {kind} {what} has passed its checks"), Vec::new()),
+            Self::Settled => (format!("the {kind} {what} was cancelled or replaced"), Vec::new()),
         };
 
         let mut lines = Vec::from_iter(causes.iter().map(Why::line));

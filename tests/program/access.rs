@@ -62,10 +62,10 @@ fn start_with(version: &str, configure: fn(Security) -> Security, atom_pub: bool
     fixture.write("ADMIN.cred", "admin:secret");
     let users = USERS.iter().map(|(name, groups)| User::new(name, "secret", groups)).collect();
     let security = configure(Security::new(certificates, users));
-    fixture.serve(
-        World::new(world_config(&sim_options, addresses).unwrap()),
-        Options { security: Some(security), atom_pub },
-    );
+    let mut world = World::new(world_config(&sim_options, addresses).unwrap());
+    // The age of a plain append counts from the event store's clock.
+    world.begin_at(esdb_rollout::ports::Clock::wall(&esdb_rollout::ports::SystemClock::start()).as_second());
+    fixture.serve(world, Options { security: Some(security), atom_pub });
     fixture.set_aws_env();
     fixture
 }

@@ -57,13 +57,17 @@ fn two_commands_book_the_weekend_and_an_emergency_resize_names_the_bookings_that
     assert_outcome(fixture.outcome(&[&["start", "--wait"], &emergency[..]].concat()), 0, &voided);
     assert_eq!(types(&fixture)[3], "m6i.2xlarge");
 
+    assert_outcome(fixture.outcome(&["list"]), 0, &["booked, will be rejected"]);
+    let (_, status) = fixture.outcome(&["status", monday]);
+    assert!(status.contains("will be rejected") && !status.contains("to move it"), "{status}");
+
     // A retry does not overwrite it either, although that booking was never admitted.
     assert_outcome(fixture.outcome(&["cancel", monday]), 0, &[friday]);
     assert_outcome(fixture.outcome(&["watch", monday]), exit::CANCELLED, &[]);
     assert_outcome(fixture.outcome(&["retry", monday]), exit::REFUSED, &["would overwrite a later resize"]);
 
     // Its printed command books it again.
-    let (_, plan) = fixture.outcome(&["plan", "--target-type", "m6i.xlarge", "--output", "json"]);
+    let (_, plan) = fixture.outcome(&["plan", "--target-type", "m6i.4xlarge", "--output", "json"]);
     let start = plan.find(&format!("esdb-rollout cancel {friday} && ")).expect(&plan);
     let book_again = plan[start..].split(['`', '"']).next().unwrap();
     let again = fixture.program("bash", &["-ec", book_again]).run_ok();
@@ -95,5 +99,5 @@ fn a_rollback_leaves_a_booking_alone() {
     assert_outcome(fixture.outcome(&["rollback", "--yes"]), exit::NOT_RECORDED, &[&advice]);
     fixture.run_ok(&["rollback", &resize]);
     wait_until("the rollback", 120, || types(&fixture) == ["m6i.large"; 4]);
-    assert_outcome(fixture.outcome(&["list"]), 0, &[&format!("{booking}: booked to start at {LATER}")]);
+    assert_outcome(fixture.outcome(&["list"]), 0, &[&format!("{booking}: starts at {LATER}")]);
 }

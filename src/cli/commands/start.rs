@@ -119,7 +119,7 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     let prepare = async {
         let types = check_against_the_cluster(&submission, &commands, connect, log, clock).await?;
         if let Some(moved) = &moved {
-            refuse_if_outdated(moved, &types, log, clock).await?;
+            refuse_if_outdated(moved, &submission, &types, log).await?;
         }
         note_unknown_cluster(&cluster, config, log, clock).await;
         if let Some(clients) = clients {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
-use crate::app::bookings::notices_among;
+use crate::app::bookings::{notices_among, overwrite_notice};
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
 use crate::app::poll::ClusterClients;
@@ -142,6 +142,13 @@ pub async fn execute(
             return Err(failure);
         }
     };
+
+    if id.is_some() && observed.is_led() {
+        match Box::pin(overwrite_notice(&observed.tracked, log, clock)).await {
+            Ok(notice) => queued.extend(notice),
+            Err(error) => note(&format!("cannot check whether this booking will be rejected: {error}")),
+        }
+    }
 
     // A program may pass JSON on to somebody with another login.
     let ObservedUpdate { tracked, reader, .. } = &mut observed;

@@ -15,6 +15,7 @@ use crate::app::first_write::{self, FirstWrite, candidates};
 use crate::app::names::cluster_or_only;
 use crate::app::plan::PlanTarget;
 use crate::app::steer::SteeringCommand;
+use crate::app::submit::seen_types;
 use crate::app::validation::KnownCommands;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::global::configuration;
@@ -37,7 +38,7 @@ use crate::cli::output::{console, log_lines};
 use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::{confirm, require_consent};
-use crate::cli::queries::moved_booking::read_submission;
+use crate::cli::queries::moved_booking::{read_submission, refuse_if_outdated};
 use crate::cli::queries::{other_names, permissions};
 use crate::cli::service;
 use crate::cli::wire::write_guard::WriteGuard;
@@ -241,7 +242,7 @@ async fn show_plan(
     log: &EventStoreLog,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
-    let (submission, _) = Box::pin(read_submission(&args.request, &args.operation, config, log, &clock)).await?;
+    let (submission, moved) = Box::pin(read_submission(&args.request, &args.operation, config, log, &clock)).await?;
     let spec = &submission.request.spec;
     let name = submission.request.cluster.clone();
     let cluster = plan::cluster_of(&submission, config)?;
@@ -259,6 +260,9 @@ async fn show_plan(
     let first_writes = async { first_write::warnings(first_writes(log, config, probed).await, config) };
     let cluster = handle(cluster, fleet.running_on(own_machine))?;
     let neighbours = neighbours(config, &name);
+    if let Some(moved) = &moved {
+        refuse_if_outdated(moved, &submission, &seen_types(&cluster, &submission.request).await, log).await?;
+    }
 
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let context = plan::PlanContext {

@@ -1,5 +1,6 @@
 //! Reads the request of `start` or `plan`, which may move or replace a booking.
 
+use crate::app::bookings::overwrite_notice;
 use crate::app::failure::Failure;
 use crate::app::names::cluster_named;
 use crate::app::request::Submission;
@@ -13,11 +14,9 @@ use crate::domain::ids::{NodeTypes, Revision};
 use crate::event::{CheckWaived, UpdateRequested};
 use crate::plan::Waiver;
 use crate::ports::{Clock, EventLog};
-use crate::store::calendar::Calendar;
 use crate::store::summaries::admitted_since;
 use crate::store::tracked::Tracked;
 use crate::update::admission::LaterChanges;
-use crate::views::booking::notice;
 use crate::views::plain;
 
 /// Returns the submission, and the booking that it only moves.
@@ -34,23 +33,28 @@ pub(crate) async fn read_submission(
 
     let has_operation =
         args.strategy.is_some() || args.target_type.is_some() || args.from.is_some() || operation.run.is_some();
-    if has_operation || args.not_before.is_none() {
+    if has_operation || (args.not_before.is_none() && args.start_within_seconds.is_none()) {
         let submission = operation.request(args, Some(superseded), config)?;
         note_differences(&Tracked::read_if_any(log, clock, superseded).await?, &submission);
         return Ok((submission, None));
     }
 
     let old = Tracked::read(log, clock, superseded).await?;
-    let mut kept = movable(&old, log, clock).await?;
+    let mut kept = movable(&old, clock)?;
     if let Some(name) = &args.cluster {
         kept.request.cluster = cluster_named(name, config);
     }
     let submission = operation.request_moving(Some(kept), args, Some(superseded), config)?;
+
+    // The new request would accept the change that has voided the old one.
+    if let Some(notice) = overwrite_notice(&old, log, clock).await? {
+        return Err(not_moved(notice.message, &old, &submission));
+    }
     Ok((submission, Some(old)))
 }
 
 /// What a move keeps of a booking.
-async fn movable(old: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Result<Submission, Failure> {
+fn movable(old: &Tracked, clock: &dyn Clock) -> Result<Submission, Failure> {
     let id = old.update;
     let progress = old.progress(clock);
     let Some(booking) = old.booking() else {
@@ -59,13 +63,11 @@ async fn movable(old: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Result
         return Err(Failure::refused(found).with_remedy("to see the bookings: esdb-rollout list"));
     };
 
-    // The new request would accept the change that has voided this one.
-    let calendar = Calendar::read(&booking.request.cluster, None, log, clock).await?;
-    if let Some(outlook) = calendar.outlook(id)
-        && outlook.is_void()
-    {
-        let notice = notice(&progress, booking, outlook, clock.wall(), &clock.zone());
-        return Err(Failure::refused(notice.advice(clock.wall())).during("nothing was moved"));
+    if booking.is_missed(clock.wall()) {
+        let found = format!("update {id} cannot be moved, because it has missed its limit");
+        return Err(
+            Failure::refused(found).with_remedy(format!("to book it again: `{}`", booking.renewal(id, clock.wall())))
+        );
     }
 
     let as_event = |Waiver { check, node, until, by, why, .. }| CheckWaived {
@@ -83,17 +85,22 @@ async fn movable(old: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Result
 /// Refuses to move a booking that is void because of the nodes' present `types`, which no history may explain.
 pub(crate) async fn refuse_if_outdated(
     old: &Tracked,
+    moved: &Submission,
     types: &NodeTypes,
     log: &dyn EventLog,
-    clock: &dyn Clock,
 ) -> Result<(), Failure> {
     let Some(booking) = old.booking() else { return Ok(()) };
     let admitted = admitted_since(log, &booking.request.cluster, old.state().request_order).await?;
     let changes = LaterChanges::new(old.as_recent(), &admitted);
-    let Some(reason) = changes.and_then(|changes| changes.refusal(types)) else { return Ok(()) };
+    match changes.and_then(|changes| changes.refusal(types)) {
+        Some(reason) => Err(not_moved(reason.found, old, moved)),
+        None => Ok(()),
+    }
+}
 
-    let remedy = format!("to keep it, book it again: `{}`", booking.renewal(old.update, clock.wall()));
-    Err(Failure::refused(reason.found).with_remedy(remedy).during("nothing was moved"))
+fn not_moved(found: String, old: &Tracked, moved: &Submission) -> Failure {
+    let commands = format!("esdb-rollout cancel {} && {}", old.update, moved.request.booking_command());
+    Failure::refused(found).with_remedy(format!("to do it on purpose: `{commands}`")).during("nothing was moved")
 }
 
 /// A request with an operation keeps nothing of the booking that it replaces.

@@ -138,7 +138,7 @@ async fn monday_runs_if_it_is_booked_first_and_friday_is_moved_with_its_options(
         [
             "prod: resize to m6i.large is booked for Thu 1 Jan 00:12 (UTC)",
             "prod: resize to m6i.2xlarge is booked for Thu 1 Jan 00:04 (UTC)",
-            "prod: a booking has moved: resize to m6i.2xlarge is now booked for Thu 1 Jan 00:05 (UTC)",
+            "prod: a booking has changed: resize to m6i.2xlarge is now booked for Thu 1 Jan 00:05 (UTC)",
         ]
     );
 }
@@ -245,9 +245,13 @@ async fn an_enlargement_in_the_console_leaves_friday_and_voids_monday_even_if_it
         team.rig.world.with(|w| w.resize_in_console(3, enlarged));
 
         let moved = start(&team.rig, &format!("--supersede {} --not-before {}", monday.update, minute(90))).await;
-        assert!(moved.unwrap_err().contains("without a recorded update"));
+        let refusal = moved.unwrap_err();
+        assert!(refusal.contains("without a recorded update") && refusal.contains("T01:30:00Z`"), "{refusal}");
         friday.until_end(LIMIT).await.assert_completed();
         team.assert_void(&monday).await;
+
+        let refusal = retry(follow_up(&monday), &*team.rig.log, &*team.rig.clock).await.unwrap_err().to_string();
+        assert!(refusal.contains("would overwrite a later resize"), "{refusal}");
     }
 }
 

@@ -24,6 +24,7 @@ use crate::event::{
     CancelRequested, Event, Reason, ResumeRequested, RetryRequested, RollbackRequested, UpdateRequested, window,
 };
 use crate::lifecycle::state::End;
+use crate::update::admission::overwrite_code;
 
 /// An operator's `rollback` or `retry`.
 #[derive(Clone, Debug)]
@@ -147,8 +148,23 @@ fn retry(
     let follow_up = FollowUp::retry(subject, recent, instruction, now)?;
     match recent.under_way().find(|other| already_does(*other, &follow_up, now)) {
         Some(existing) => Ok(Meaning::Continue { update: existing.id, resume: None }),
-        None => submit(follow_up, subject, recent),
+        None => match rejected_for_overwriting(subject) {
+            Some(reason) => Err(Refusal::Overwrites(Reason { remedy: follow_up.overwrite_remedy(), ..reason.clone() })),
+            None => submit(follow_up, subject, recent),
+        },
     }
+}
+
+/// The reason, if a request was rejected because of an unplanned change. A retry would accept that change unasked.
+fn rejected_for_overwriting(subject: RecentUpdate<'_>) -> Option<&Reason> {
+    let state = subject.state();
+    let Some(End::Rejected(rejected)) = &state.end else { return None };
+    let request = state.request.as_ref()?;
+    // The retry of a follow-up inherits that one's own guard.
+    if request.spec.rollback_of.is_some() || request.resumes.iter().flatten().any(|node| node.left_as.is_some()) {
+        return None;
+    }
+    rejected.reasons.iter().find(|reason| reason.code == overwrite_code(request).as_str())
 }
 
 /// Whether an unfinished update does what `follow_up` requests, and starts no later.

@@ -60,7 +60,7 @@ fn booked(update: UpdateId, booking: Booking<'_>, now: jiff::Timestamp) -> Optio
 }
 
 pub fn scheduled(start: jiff::Timestamp) -> Why {
-    Why::of(Code::NOT_BEFORE, format!("booked to start at {start}"))
+    Why::of(Code::NOT_BEFORE, format!("starts at {start}"))
 }
 
 /// The time since the request.

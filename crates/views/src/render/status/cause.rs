@@ -54,6 +54,10 @@ impl UpdateStatus {
     fn wait_line(&self, form: Form) -> Option<Text> {
         let progress = &self.progress;
         let waiting = progress.waiting.as_ref().filter(|why| !is_of_the_cluster(&why.code))?;
+        // A terminal has the start time in the heading, in its own time zone.
+        if form == Form::Short && waiting.code == reason::NOT_BEFORE && waiting.remedy.is_none() {
+            return None;
+        }
         let state = progress.state_word();
 
         Some(if waiting.code == state || waiting.quotes_a_pause() {

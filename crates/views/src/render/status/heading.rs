@@ -6,6 +6,7 @@ use crate::recorded::update_state::UpdateState;
 use crate::text::operation::{options, request_options};
 use crate::text::screen::{Form, Screen, Text, ago};
 use crate::text::short_seconds;
+use crate::update::admission::overwrite_code;
 
 impl UpdateStatus {
     /// The state and the request, and who made that request. A pipe also gets the counts, the options and the worker.
@@ -21,7 +22,10 @@ impl UpdateStatus {
         if !options.is_empty() && (form == Form::Full || booked.is_some()) {
             screen.push(format!("options: {}", options.join(", ")));
         }
-        if booked.is_some() && self.start_time().is_some() {
+        if let Some(request) = booked
+            && self.start_time().is_some()
+            && !self.status.notices.iter().any(|notice| notice.code == overwrite_code(request).as_str())
+        {
             screen.push(format!("to move it: esdb-rollout start --supersede {} --not-before TIME", progress.update));
         }
         if form == Form::Short {
