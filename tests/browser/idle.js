@@ -162,7 +162,7 @@ export async function assertBooking(page, cluster) {
   // The browser's clock is six hours slow, so this booking is due as soon as the worker has it.
   const HOUR_MS = 3_600_000;
   await page.clock.setSystemTime(Date.now() - 6 * HOUR_MS);
-  const due = new Date(Date.now() - 3 * HOUR_MS).toLocaleString('sv', { timeZone: 'Europe/Madrid' });
+  const due = new Date(Date.now() - 0.05 * HOUR_MS).toLocaleString('sv', { timeZone: 'Europe/Madrid' });
   await planBooking(page, due.slice(0, 16).replace(' ', 'T'));
   await cluster.elect();
   const previous = await cluster.updateId();

@@ -120,7 +120,7 @@ async function assertDialogsFollow(/** @type {Scene} */ scene, /** @type {string
 async function assertRetryShowsPlan(/** @type {Scene} */ { page, cluster }, /** @type {string} */ node) {
   const run = { cluster: 'sim', strategy: 'Command', run: { command: 'audit' }, nodes: [node] };
   const { digest: ofAllNodes } = await cluster.api(cluster.token, 'plan', { ...run, nodes: undefined });
-  const booking = { ...run, notBefore: inHours(-1), planDigest: ofAllNodes };
+  const booking = { ...run, notBefore: inHours(-0.05), planDigest: ofAllNodes };
   await requestInVain(cluster, booking);
   await page.locator('#alerts', { hasText: /Booked .*audit.* was rejected/ }).waitFor();
 

@@ -145,7 +145,7 @@ function renderSchedule(/** @type {Plan} */ { cluster, notBefore, begins, opens 
   if (!notBefore) return [opens.length > 0 ? paragraph(`${rule}, which opens ${opens.join('; ')}.`) : start];
 
   const replanned = ` (${timeZone}). It is planned again then, so the order of the nodes may change.`;
-  const overtaken = 'If one of them is a resize that is requested later, a booked resize does not overwrite it.';
+  const overtaken = 'This one is rejected if it would undo an unplanned change.';
   return [
     paragraph('The update starts on ', el('strong', {}, clock(notBefore)), replanned),
     ...(opens.length > 0 ? [paragraph(`${rule}.`), start] : []),

@@ -95,8 +95,9 @@ impl<'a> Booking<'a> {
 
     /// The reason to reject it, if its limit has passed. `obstacle` is what still keeps it from starting.
     pub(super) fn missed_start(&self, obstacle: Option<Cause>, now: Timestamp) -> Option<Reason> {
+        // The event store's clock may be ahead.
         if let Some(start) = self.request.not_before
-            && self.is_missed(self.order.created)
+            && self.is_missed(self.order.created.min(now))
         {
             let found = format!("the start time {start:.0} had passed when the request was made");
             let today = self.order.created.strftime("%Y-%m-%d");
