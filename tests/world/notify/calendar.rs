@@ -307,3 +307,20 @@ async fn only_a_worker_that_has_had_access_alerts_before_it_exits() {
     }
     assert_eq!(team.mailbox.codes(), ["noWorker"]);
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_digest_of_mondays_plan_does_not_let_it_undo_an_emergency_with_fridays_type() {
+    let team = Team::new().await;
+    // An election would change the digest, so only the replica is resized.
+    let enlarge = format!("--target-type {LARGE} --nodes esdb-4");
+    team.start(&format!("{enlarge} --not-before {}", minute(FRIDAY))).await;
+    let nodes = Some(vec!["esdb-4".into()]);
+    let request = UpdateRequested { not_before: Some(minute(FRIDAY + 1)), nodes, ..request(SMALL) };
+    let preview = team.rig.preview(&team.rig.worker(0).clusters[&request.cluster], &request, &[]).await;
+    let digest = preview.assessment.plan.unwrap().digest;
+
+    let monday = Rig { update: UpdateId(Uuid::from_u128(1)), ..team.rig.share() };
+    monday.append(UpdateRequested { plan_digest: Some(digest), ..request }.into(), 1).await;
+    team.start(&format!("{enlarge} --wait")).await;
+    team.assert_void(&monday).await;
+}

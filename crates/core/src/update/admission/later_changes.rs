@@ -66,10 +66,12 @@ pub struct LaterChanges<'a> {
 }
 
 impl<'a> LaterChanges<'a> {
-    /// Whether the request can overwrite anything. The digest of a plan already includes the instance types.
+    /// Whether the request can overwrite anything.
     pub fn applies_to(request: &UpdateRequested) -> bool {
+        // A plan's digest includes the instance types, but a booking's plan assumes those of the bookings before it.
+        let has_digest_of_present_types = request.plan_digest.is_some() && request.not_before.is_none();
         match request.spec.operation {
-            Operation::Resize => request.spec.rollback_of.is_none() && request.plan_digest.is_none(),
+            Operation::Resize => request.spec.rollback_of.is_none() && !has_digest_of_present_types,
             Operation::Run(_) => true,
             Operation::Restart | Operation::Reboot | Operation::Scavenge(_) => false,
         }
