@@ -48,7 +48,7 @@ pub(crate) async fn overwrite_notice(
     clock: &dyn Clock,
 ) -> Result<Option<Notice>, ReadError> {
     let Some(booking) = tracked.booking() else { return Ok(None) };
-    let calendar = Calendar::read(&booking.request.cluster, None, log, clock).await?;
+    let calendar = Calendar::read(&booking.request.cluster, log, clock).await?;
     Ok(match calendar.outlook(tracked.update) {
         Some(outlook @ (Outlook::Overwrites(_) | Outlook::Overtaken)) => {
             Some(notice(&tracked.progress(clock), booking, outlook, clock.wall(), &clock.zone()))

@@ -276,7 +276,10 @@ impl<'a> ChannelAlerts<'a> {
     /// A move is one message, about the new booking.
     async fn calendar_news(&self, tracked: &Tracked, watched: &Watched) -> Result<Vec<News>, ReadError> {
         let state = tracked.state();
-        if !has_start_time(tracked) || state.plan.is_some() || matches!(state.end, Some(End::Rejected(_))) {
+        if !tracked.history.update().is_booked_ahead()
+            || state.plan.is_some()
+            || matches!(state.end, Some(End::Rejected(_)))
+        {
             return Ok(Vec::new());
         }
 
@@ -296,7 +299,7 @@ impl<'a> ChannelAlerts<'a> {
     async fn booking(&self, other: Option<UpdateId>) -> Result<Option<UpdateId>, ReadError> {
         let Some(id) = other else { return Ok(None) };
         match Tracked::read_unless_refused(&*self.worker.log, &*self.worker.clock, id).await {
-            Ok(other) => Ok((has_start_time(&other) && other.state().plan.is_none()).then_some(id)),
+            Ok(other) => Ok((other.history.update().is_booked_ahead() && other.state().plan.is_none()).then_some(id)),
             Err(ReadError::Denied { .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -382,9 +385,4 @@ impl<'a> ChannelAlerts<'a> {
             }
         }
     }
-}
-
-fn has_start_time(tracked: &Tracked) -> bool {
-    let state = tracked.state();
-    state.request.as_ref().is_some_and(|request| request.starts_after(state.request_order.created))
 }

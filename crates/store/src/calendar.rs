@@ -22,18 +22,12 @@ pub struct Calendar {
 }
 
 impl Calendar {
-    /// An `unstored` request counts as made now.
-    pub async fn read(
-        cluster: &ClusterName,
-        unstored: Option<&UpdateRequested>,
-        log: &dyn EventLog,
-        clock: &dyn Clock,
-    ) -> Result<Self, ReadError> {
+    pub async fn read(cluster: &ClusterName, log: &dyn EventLog, clock: &dyn Clock) -> Result<Self, ReadError> {
         let bookings = waiting::bookings(log, clock, std::slice::from_ref(cluster), Search::Listed).await?;
-        Box::pin(Self::among(cluster, &bookings, unstored, log, clock)).await
+        Box::pin(Self::among(cluster, &bookings, None, log, clock)).await
     }
 
-    /// Like [`Self::read`], if the waiting `requests` are known.
+    /// Like [`Self::read`], if the waiting `requests` are known. An `unstored` request counts as made now.
     pub async fn among(
         cluster: &ClusterName,
         requests: &[Tracked],
@@ -81,9 +75,8 @@ impl Calendar {
     /// request, or the update that it replaces.
     pub fn resizes_around(&self, start: Timestamp, own: Option<UpdateId>) -> (Vec<Tracked>, Vec<Tracked>) {
         let will_resize = |tracked: &&Tracked| {
-            let state = tracked.state();
-            let goes_on = state.end.is_none() && state.cancelled.is_none() && !state.rolls_back();
-            goes_on && tracked.as_recent().is_resize() && Some(tracked.update) != own
+            let update = tracked.as_recent();
+            update.goes_on() && update.is_resize() && Some(update.id) != own
         };
         let valid = self.bookings.iter().filter(|(_, outlook)| !outlook.is_void()).map(|(tracked, _)| tracked);
         let active = self.active.iter().filter(|active| active.booking().is_none());

@@ -12,6 +12,7 @@ use crate::store::calendar::Calendar;
 use crate::store::tracked::Tracked;
 use crate::update::admission::{Cause, overwrite_code};
 use crate::update::booking::{Booking, Outlook};
+use crate::views::quoted;
 use crate::{Commands, Worker, neighbours, resolve_spec};
 
 /// The causes that would prevent the start of a booking. `None` while another update has a node out of service, because
@@ -26,7 +27,7 @@ pub async fn check_in_advance(
     let Some(booking) = booked.booking() else { return Ok(Some(Vec::new())) };
     let request = booking.request;
     let Some(handle) = clusters.get(&request.cluster) else { return Ok(Some(Vec::new())) };
-    let calendar = Calendar::read(&request.cluster, None, &**log, &**clock).await?;
+    let calendar = Calendar::read(&request.cluster, &**log, &**clock).await?;
     if has_a_node_out(&calendar) {
         return Ok(None);
     }
@@ -39,7 +40,7 @@ pub async fn check_in_advance(
     let preview = Box::pin(preview_until(PreviewEnd::SurveyTimeout, handle, &neighbours, &**log, clock, subject)).await;
 
     // An update may have stopped a node meanwhile.
-    let calendar = Calendar::read(&request.cluster, None, &**log, &**clock).await?;
+    let calendar = Calendar::read(&request.cluster, &**log, &**clock).await?;
     if has_a_node_out(&calendar) {
         return Ok(None);
     }
@@ -54,7 +55,8 @@ pub async fn check_in_advance(
         && booking.is_missed(*until)
     {
         let found = format!("the cluster is frozen until {until:.0}");
-        causes.push(too_late(Code::FROZEN, found, booking, "end the freeze: `esdb-rollout thaw`".to_owned()));
+        let remedy = format!("end the freeze: `esdb-rollout thaw --cluster {}`", quoted(request.cluster.as_str()));
+        causes.push(too_late(Code::FROZEN, found, booking, remedy));
     }
     causes.extend(calendar.active.as_ref().and_then(|active| blocked_by(active, booking, now)));
     Ok(Some(causes))

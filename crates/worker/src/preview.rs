@@ -123,7 +123,7 @@ pub(super) async fn preview_until(
 ) -> Preview {
     let mut calendar = Ok(Calendar::default());
     if end == PreviewEnd::SurveyTimeout && request.starts_after(clock.wall()) {
-        calendar = Calendar::read(&request.cluster, None, log, &**clock).await;
+        calendar = Calendar::read(&request.cluster, log, &**clock).await;
     }
     let unread = calendar.as_ref().err().map(not_read);
     let own = stored.map(|stored| stored.id).or(request.supersedes);

@@ -80,7 +80,8 @@ fn each_everyday_screen_fits_and_ends_with_its_next_step() {
     // A plan during a freeze.
     terminal.runs("freeze --until 2h --why 'year-end close'").exits(0);
     let frozen = fits(&terminal.runs("plan --target-type m6i.large").exits(exit::REFUSED));
-    assert_eq!(frozen.matches("year-end").count(), 1, "{frozen}");
+    let unwrapped = Vec::from_iter(frozen.split_whitespace()).join(" ");
+    assert_eq!(unwrapped.matches("year-end close").count(), 1, "{frozen}");
 
     // The overview, with a second cluster that does not respond.
     let seed = terminal.fixture.node(9);

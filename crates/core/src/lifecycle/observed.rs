@@ -101,9 +101,7 @@ impl Survey {
         let with_instance = self.members.iter().filter(|(_, member)| member.instance.id.is_known());
         with_instance.map(|(node, member)| (node.clone(), member.instance.instance_type.clone())).collect()
     }
-}
 
-impl Survey {
     /// Whether repeating the survey could find more: a missing member or instance, or a response that EC2 temporarily
     /// failed to give.
     pub fn is_worth_another(&self) -> bool {

@@ -203,7 +203,6 @@ fn unplanned_later_requests<'a>(
     surroundings: Surroundings<'a>,
 ) -> impl Iterator<Item = &'a UpdateRequested> {
     let later = surroundings.unfinished.requested_after(booked).filter(|later| !later.update.is_planned_ahead());
-    let will_run = |state: &&State| state.end.is_none() && state.cancelled.is_none() && !state.rolls_back();
-    let stored = later.map(RecentUpdate::state).filter(will_run).filter_map(|state| state.request.as_ref());
+    let stored = later.filter(|later| later.goes_on()).filter_map(|later| later.state().request.as_ref());
     stored.chain(surroundings.unstored.filter(|request| !request.starts_after(surroundings.now)))
 }

@@ -155,11 +155,15 @@ impl Update {
             && self.state.request.as_ref().is_some_and(|stored| stored.comparable() == request.comparable())
     }
 
-    /// Whether its request is *planned*: its start time was still to come when it was stored, or it retries such a one.
+    /// Whether its start time was still to come when it was stored.
+    pub fn is_booked_ahead(&self) -> bool {
+        let Some(request) = &self.state.request else { return false };
+        admission::is_booked_ahead(request, self.state.request_order)
+    }
+
+    /// Whether its request is *planned*: it is booked ahead, or retries such a one.
     pub fn is_planned_ahead(&self) -> bool {
-        let stored_at = self.state.request_order.created;
-        let was_ahead = self.state.request.as_ref().is_some_and(|request| request.starts_after(stored_at));
-        was_ahead || self.request_extras.retries_planned
+        self.is_booked_ahead() || self.request_extras.retries_planned
     }
 
     /// The node lifecycle.

@@ -6,8 +6,7 @@ use crate::event::{PlannedMember, Role, UpdateRequested};
 use crate::lifecycle::state::{Recorded, fold};
 use crate::ports::{EventLog, ReadError};
 use crate::store::reads::{UNTIMED, read_update, recent_admissions};
-use crate::update::admission::Admitted;
-use crate::update::admission::claim;
+use crate::update::admission::{Admitted, claim};
 
 #[derive(Default)]
 pub(super) struct EarlierPlans {

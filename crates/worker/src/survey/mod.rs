@@ -115,7 +115,7 @@ async fn query_preflight_inputs(cluster: &ClusterHandle, for_request: SurveyRequ
     let SurveyRequest { request, spec, preceding, .. } = for_request;
     assume_resizes(preceding, survey);
     if request.not_before.is_some() {
-        add_unknown_types(cluster, request.spec.only_from.iter().flatten(), survey).await;
+        add_unknown_types(cluster, request.spec.only_from.as_deref().unwrap_or_default(), survey).await;
     }
 
     // The queries of the nodes and the history count only if the survey is viable, both before and after EC2's.
@@ -149,9 +149,10 @@ fn assume_resizes(preceding: &[Tracked], survey: &mut Survey) {
 }
 
 /// Adds those of `types` that EC2 does not have, so that the check `unknownInstanceType` fails.
-async fn add_unknown_types(cluster: &ClusterHandle, types: impl Iterator<Item = &InstanceType>, survey: &mut Survey) {
-    for instance_type in types {
-        match cluster.fleet.type_info(instance_type).await {
+async fn add_unknown_types(cluster: &ClusterHandle, types: &[InstanceType], survey: &mut Survey) {
+    for (instance_type, described) in describe_each(types, |instance_type| cluster.fleet.type_info(instance_type)).await
+    {
+        match described {
             Ok(Some(_)) => {}
             Ok(None) => _ = survey.types.insert(instance_type.clone(), None),
             Err(error) => fleet_failed(error, survey),

@@ -280,7 +280,7 @@ fn cancellation(update: RecentUpdate<'_>, superseded_by: Option<UpdateId>) -> Ve
 }
 
 /// Whether the request's start time was still to come when it was stored.
-fn is_booked_ahead(request: &UpdateRequested, order: StoredOrder) -> bool {
+pub(super) fn is_booked_ahead(request: &UpdateRequested, order: StoredOrder) -> bool {
     request.starts_after(order.created)
 }
 

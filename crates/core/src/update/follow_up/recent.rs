@@ -43,6 +43,12 @@ impl<'a> RecentUpdate<'a> {
         state.end.is_some() || is_withdrawn
     }
 
+    /// Whether it will still make its change: it has not ended, and is neither cancelled nor rolled back.
+    pub fn goes_on(self) -> bool {
+        let state = self.state();
+        state.end.is_none() && state.cancelled.is_none() && !state.rolls_back()
+    }
+
     /// Whether its history is gone, wholly or in part.
     pub fn is_deleted(self) -> bool {
         self.state().last.is_none() || self.state().is_truncated

@@ -4,8 +4,7 @@ use jiff::ZonedDateTime;
 use jiff::tz::TimeZone;
 
 use crate::domain::ids::UpdateId;
-use crate::event::UpdateRequested;
-use crate::event::{Event, Gate};
+use crate::event::{Event, Gate, UpdateRequested};
 use crate::lifecycle::state::State;
 use crate::recorded::events;
 use crate::recorded::leader::RecordedLeaders;
@@ -35,13 +34,12 @@ impl ShortFacts {
     pub(super) fn of(update: UpdateId, history: &History) -> Self {
         let state = history.state();
         let paused = state.expected_pause().map(|pause| State { paused: Some(pause), ..state.clone() });
-        let start = state.request.as_ref().and_then(|request| request.not_before).filter(|_| state.end.is_none());
         Self {
             gates: upcoming_gates(history),
             awaits_a_requested_approval: state.requested_approval().is_some(),
             leaders: RecordedLeaders::of(history),
             pause: paused.and_then(|paused| held_by_a_person(update, &paused, history.recorded())),
-            not_before: start.map(|start| start.to_zoned_datetime(TimeZone::UTC)),
+            not_before: start_time(state),
             booked: Booking::of(state).map(|booking| booking.request.clone()),
             notes: Vec::new(),
         }
@@ -60,6 +58,15 @@ impl super::UpdateStatus {
     pub fn start_time(&self) -> Option<&ZonedDateTime> {
         self.short.not_before.as_ref().filter(|start| start.timestamp() > self.status.at)
     }
+}
+
+fn start_time(state: &State) -> Option<ZonedDateTime> {
+    if state.end.is_some() {
+        return None;
+    }
+
+    let start = state.request.as_ref()?.not_before?;
+    Some(start.to_zoned_datetime(TimeZone::UTC))
 }
 
 fn upcoming_gates(history: &History) -> Vec<Gate> {
