@@ -8,6 +8,7 @@
 #   kill       "N MODE": SIGKILL before step N, for the SSM command (cancel), the job's unit (crash) or both (both,
 #              or reboot, which also restarts the node)
 #   fail       patterns of the steps that fail
+#   apt-update "CODE", and then the output of `apt-get update`
 #   unlock     the time at which another program releases dpkg's lock
 #   owners     "PATH UID GID" for the files that the server needs. It has access to root's files through their group
 #   loaded/    each unit with its drop-ins, as of the last daemon-reload
@@ -246,7 +247,7 @@ apt_get() {
     done
     step apt-get "$1"
     case $1 in
-    update) ;;
+    update) [ ! -e "$SANDBOX/apt-update" ] || { read -r code && cat >&2 && exit "$code"; } <"$SANDBOX/apt-update" ;;
     download)
         cp "$PACKAGES/${2%=*}_${2#*=}.deb" "${2%=*}_${2#*=}_all.deb" 2>/dev/null ||
             { echo "E: Version '${2#*=}' for '${2%=*}' was not found" >&2 && exit 100; }

@@ -25,8 +25,8 @@ CONFIG = f"# production\nDb: /data/db\n{CERTIFICATE}ClusterSize: 3\n"
 
 STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query findmnt getent groupadd id journalctl
     maintainer-script may-read mv run-job-unit runuser shutdown sleep sync systemctl timeout useradd usermod""".split()
-UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock grep install ln mkdir mktemp
-    openssl perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr truncate wc""".split()
+UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock fold grep install ln mkdir
+    mktemp openssl perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr truncate wc""".split()
 
 # Holds the programs, the packages and every node.
 BASE = Path(tempfile.mkdtemp(prefix="esdb-rollout-scripts-")).resolve()

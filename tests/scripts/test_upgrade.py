@@ -207,6 +207,38 @@ class Upgrade(unittest.TestCase):
                 node.config().write_text(CONFIG + setting)
                 self.assert_refused(node, node.run(script, version=version), cause)
 
+    def test_failed_download_shows_what_apt_get_update_reported(self) -> None:
+        # The messages and exit codes are apt 2.6.1's. With an earlier index, a new signing key is only a warning.
+        vendor = "https://packages.example.com/public/kurrent-lts/deb/ubuntu"
+        key = "NO_PUBKEY E37CEF614246F899"
+        unverified = f"The following signatures couldn't be verified because the public key is not available: {key}"
+        stale = f"W: Failed to fetch {vendor}/dists/noble/InRelease  {unverified}\nW: Some index files failed."
+        unsigned = f"W: GPG error: {vendor} noble InRelease: {unverified}\nE: The repository '{vendor}' is not signed."
+        other = "E: The repository 'https://other.example.com noble Release' does not have a Release file."
+        for code, report, cause in [
+            (0, stale, key),
+            (100, f"{other}\n{unsigned}", key),
+            (100, other, "Version '24.10.99' for 'eventstoredb-ee' was not found"),
+        ]:
+            with self.subTest(report):
+                node = Node.running()
+                write(node.sandbox / "apt-update", f"{code}\n{report}\n")
+                result = node.run(UPGRADE, version="24.10.99")
+                self.assert_refused(node, result, cause)
+                self.assertIn("the vendor's setup.deb.sh", result.last_line)
+                self.assertLessEqual(max(map(len, result.output.splitlines())), 200, "the worker stores no more")
+                self.assertIn(" ".join(report.split()), " ".join(result.output.split()))
+
+    def test_failure_of_another_repository_does_not_block_the_upgrade(self) -> None:
+        node = Node.running("kurrentdb_26.0.2")
+        write(node.sandbox / "apt-update", "100\nE: The repository 'https://other.example.com' is not signed.\n")
+        node.fail("^apt-get satisfy")
+        result = node.run(UPGRADE, version="26.0.3")
+        self.assert_refused(node, result, "apt-get satisfy failed")
+        self.assertIn("other.example.com", result.output)
+        node.fail()
+        self.assert_upgrades(node, UPGRADE, "kurrentdb", "26.0.3")
+
     def test_package_is_not_replaced_while_puppet_would_put_it_back(self) -> None:
         state = "opt/puppetlabs/puppet/cache/state"
         for package, script, version, resource in [

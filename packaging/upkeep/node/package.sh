@@ -45,26 +45,45 @@ save_package() {
     rm -rf "$tree"
 }
 
-# apt ARGUMENT...: runs apt-get. On a failure, ends the script with apt's errors.
+# apt ARGUMENT...: runs apt-get, with its errors and warnings in $job/apt-COMMAND.log.
 apt() {
     local line=(apt-get -qq -o "DPkg::Lock::Timeout=$dpkg_lock_seconds" "$@")
     # A cancellation kills the script's process group, and must not interrupt dpkg.
     [ "$1" != satisfy ] || line=(setsid --wait "${line[@]}")
     # needrestart would restart the server after a library is installed.
-    NEEDRESTART_SUSPEND=1 "${line[@]}" >"$job/apt.log" 2>&1 ||
-        fail "the server was not touched, because apt-get $1 failed: $(tail -n 2 "$job/apt.log" | tr '\n' ' ')"
+    NEEDRESTART_SUSPEND=1 "${line[@]}" >"$job/apt-$1.log" 2>&1
+}
+
+# fail_apt COMMAND MESSAGE: ends the script with apt's errors. Stale indexes may be the cause, so those of the update
+# come first. The worker stores 200 characters of a line.
+fail_apt() {
+    cat "$job/apt-update.log" "$job/apt-$1.log" | fold -s -w 200 >&2
+    fail "$2"
+}
+
+# Prints why the download failed. If the vendor's signing key has changed, `apt-get update` may only warn, and the
+# download then reports an unknown version.
+download_problem() {
+    local relevant='kurrent|eventstore|could not get lock'
+    { grep -iEm 1 "$relevant" "$job/apt-update.log" || tail -n 1 "$job/apt-download.log"; } |
+        sed -E 's/ \[IP: .*//; s/.*(: |InRelease  )//'
 }
 
 # download_package NAME VERSION FILE: downloads a package, and installs its dependencies.
 download_package() {
     local dependencies field
-    apt update
+    # The failure may be that of another repository.
+    apt update || echo "warning: apt-get update failed: $(tail -n 1 "$job/apt-update.log")"
     mkdir "$job/download"
-    (cd "$job/download" && apt download "$1=$2")
+    (cd "$job/download" && apt download "$1=$2") ||
+        fail_apt download "nothing was changed; check the version, or run the vendor's setup.deb.sh on the node again.\
+ Cannot download $2: $(download_problem)"
     mv "$job"/download/*.deb "$3"
     for field in Pre-Depends Depends; do
         dependencies=$(dpkg-deb --field "$3" $field)
-        [ -z "$dependencies" ] || apt satisfy --no-remove --no-install-recommends "$dependencies"
+        [ -z "$dependencies" ] || apt satisfy --no-remove --no-install-recommends "$dependencies" ||
+            fail_apt satisfy "the server was not touched, because apt-get satisfy failed:\
+ $(tail -n 2 "$job/apt-satisfy.log" | tr '\n' ' ')"
     done
 }
 
