@@ -280,6 +280,29 @@ class WholeConfiguration(unittest.TestCase):
             with self.subTest(setting=setting, value=value):
                 self.assert_refused(node, cause, setting, value)
 
+    def test_kontrol_plane_keeps_the_nodes_addresses(self) -> None:
+        node = Node.running("kurrentdb_26.2.1")
+        addresses = "Licensing:\n  LicenseKey: k\nNodeIp: 10.0.1.11\nReplicationIp: 10.0.1.11\n"
+        node.config("kurrentdb").write_text(CONFIG + addresses)
+        self.change(node, "ReplicationPort", "1114")
+
+        addresses += "ReplicationPort: 1114\nIsDataPlaneNode: true\nAllowUnknownOptions: true\nIntIp: 10.0.1.11\n"
+        node.config("kurrentdb").write_text(CONFIG + addresses)
+        hosts = "NodeIp ReplicationIp NodeHostAdvertiseAs ReplicationHostAdvertiseAs AdvertiseHostToClientAs"
+        ports = "NodePort ReplicationPort ReplicationTcpPortAdvertiseAs KontrollerPort KontrollerPortAdvertiseAs"
+        ports += " TcpPlugin:NodeTcpPort TcpPlugin:NodeTcpPortAdvertiseAs"
+        changes = [(name, "10.0.1.12") for name in [*hosts.split(), "KontrollerHostAdvertiseAs"]]
+        changes += [(name, "4000") for name in ports.split()]
+        for setting, value in [*changes, ("ReplicationPort", "")]:
+            with self.subTest(setting=setting, value=value):
+                self.assert_refused(node, "Kontrol Plane keeps", setting, value)
+        self.assert_refused(node, "without a section", "KurrentDB:KontrollerPort", "4000")
+
+        self.change(node, "IntIp")
+        self.change(node, "KontrollerHostAdvertiseAs", "10.0.1.11")
+        self.change(node, "KontrolPlaneBootstrapSeed", "a:3113,b:3113")
+        self.change(node, "GossipSeed", "a:2113,b:2113")
+
     def test_options_can_be_renamed_and_mem_db_turned_off(self) -> None:
         node = self.serving_with("IntIp: 10.0.1.11\nHttpPortAdvertiseAs: 443\nMemDb: true\n")
         self.change(node, "ReplicationIp", "10.0.1.11")

@@ -5,16 +5,17 @@
 
 # The options that these checks read, as a pattern for a name in lower case.
 membership_options='db|memdb|clustersize|readonlyreplica|(node|ext|replication|int)ip|(replication|int|node|ext)hostadvertiseas'
-membership_options+='|advertisehosttoclientas|is(data|kontrol)planenode'
+membership_options+='|advertisehosttoclientas|is(data|kontrol)planenode|kontroller(port|(port|host)advertiseas)'
 membership_options+='|(node|http|replication|replicationtcp|inttcp)port(advertiseas)?|advertise(node|http)porttoclientas'
 
 # read_option DEFAULT NAME [OLD_NAME]: sets `option` to the value that applies, in lower case. Before 25.0, the old name
 # applies while the new one has its default.
 read_option() {
-    local name
+    local name key
     for name in "${@:2}"; do
         found_value=''
-        if [[ $all_sources == *"${name,,}"* ]]; then
+        key=${name##*:}
+        if [[ $all_sources == *"${key,,}"* ]]; then
             find_in "$in_unit" "$name" || find_in_files "$major" "$in_json" "$name"
         fi
         option=${found_value,,}
@@ -25,7 +26,7 @@ read_option() {
 
 # membership FILE: prints what applies with this YAML file, as the elements of an associative array.
 membership() {
-    local config=$1 option all_sources port ip
+    local config=$1 option all_sources port ip host
     all_sources=$in_unit$in_json$(<"$config")
     all_sources=${all_sources,,}
     element() { printf '[%q]=%q ' "$1" "$2"; }
@@ -37,9 +38,11 @@ membership() {
     read_option false IsDataPlaneNode && element IsDataPlaneNode "$option"
     read_option false IsKontrolPlaneNode && element IsKontrolPlaneNode "$option"
 
-    read_option 127.0.0.1 NodeIp ExtIp && element NodeIp "$option"
-    read_option '' NodeHostAdvertiseAs ExtHostAdvertiseAs && element NodeHostAdvertiseAs "$option"
-    read_option '' AdvertiseHostToClientAs && element AdvertiseHostToClientAs "$option"
+    read_option 127.0.0.1 NodeIp ExtIp && ip=$option
+    element NodeIp "$ip"
+    read_option '' NodeHostAdvertiseAs ExtHostAdvertiseAs && host=${option:-$ip}
+    element NodeHostAdvertiseAs "$host"
+    read_option '' AdvertiseHostToClientAs && element AdvertiseHostToClientAs "${option:-$host}"
     read_option 2113 NodePort HttpPort && port=$option
     element 'the HTTP port' "$port"
     read_option 0 NodePortAdvertiseAs HttpPortAdvertiseAs
@@ -53,9 +56,23 @@ membership() {
     element ReplicationIp "$ip"
     read_option '' ReplicationHostAdvertiseAs IntHostAdvertiseAs && element ReplicationHostAdvertiseAs "${option:-$ip}"
     read_option 1112 ReplicationPort IntTcpPort && port=$option
+    element ReplicationPort "$port"
     read_option 0 ReplicationTcpPortAdvertiseAs IntTcpPortAdvertiseAs
     [ "$option" = 0 ] || port=$option
-    element replication_port "$port"
+    element ReplicationTcpPortAdvertiseAs "$port"
+
+    read_option '' KontrollerHostAdvertiseAs && element KontrollerHostAdvertiseAs "${option:-$host}"
+    read_option 3113 KontrollerPort && port=$option
+    element KontrollerPort "$port"
+    read_option 0 KontrollerPortAdvertiseAs
+    [ "$option" = 0 ] || port=$option
+    element KontrollerPortAdvertiseAs "$port"
+
+    read_option 1113 TcpPlugin:NodeTcpPort && port=$option
+    element NodeTcpPort "$port"
+    read_option 0 TcpPlugin:NodeTcpPortAdvertiseAs
+    [ "$option" = 0 ] || port=$option
+    element NodeTcpPortAdvertiseAs "$port"
 }
 
 # accepts_connections HOST PORT
@@ -85,6 +102,15 @@ check_membership() {
             fail "nothing was changed, because $name switches the Kontrol Plane, which needs downtime; stop all nodes,\
  and change it by hand"
     done
+    # A node registers its addresses once (KurrentDB 26.2.3: `DatabaseNode` and `PublicAddress` in ClusterVNode.cs, and
+    # `TryAddDatabaseNodeAsync`). With others it looks healthy, but can be appointed a leader that no node reaches.
+    if [[ ${before[IsDataPlaneNode]} == true || ${before[IsKontrolPlaneNode]} == true ]]; then
+        for name in "${!before[@]}"; do
+            [[ ! $name =~ Ip$|Host|[Pp]ort || ${after[$name]} == "${before[$name]}" ]] ||
+                fail "nothing was changed, because the Kontrol Plane keeps a node's first addresses and ports;\
+ to change $setting, first turn it off on all nodes, which needs downtime"
+        done
+    fi
     for name in Db ClusterSize ReadOnlyReplica 'the HTTP port' 'the advertised HTTP port' 'the HTTP port for clients'; do
         [ "${after[$name]}" = "${before[$name]}" ] ||
             fail "nothing was changed, because a rolling update cannot change $name from ${before[$name]} to\
@@ -95,8 +121,8 @@ check_membership() {
             fail "nothing was changed, because other machines cannot reach the loopback address ${after[$name]};\
  first set $name to this node's address"
     done
-    if accepts_connections "${before[ReplicationHostAdvertiseAs]}" "${before[replication_port]}"; then
-        replication_host=${after[ReplicationHostAdvertiseAs]} replication_port=${after[replication_port]}
+    if accepts_connections "${before[ReplicationHostAdvertiseAs]}" "${before[ReplicationTcpPortAdvertiseAs]}"; then
+        replication_host=${after[ReplicationHostAdvertiseAs]} replication_port=${after[ReplicationTcpPortAdvertiseAs]}
     fi
 }
 
