@@ -2,7 +2,7 @@
 # Replaces the node's root volume with one from an AMI, which reboots the node: --argument image=ami-0123456789abcdef0
 #
 # It keeps the old volume. It refuses an instance whose database may be on the root volume, or that lacks the tag
-# esdb-rollout-accepts-image=true.
+# esdb-rollout-accepts-image=true. After the replacement, it waits for SETTLE_SECONDS (300).
 #
 # For its configuration, see docs/how-to/change-the-image.md.
 source "$(dirname "$0")/ssm.sh"
@@ -14,6 +14,8 @@ image=${ESDB_ROLLOUT_ARGUMENT_IMAGE:-}
 tag=esdb-rollout-accepts-image
 page=docs/how-to/change-the-image.md
 [[ $image =~ ^ami-[0-9a-f]+$ ]] || refuse "expected --argument image=ami-ID, found '$image'"
+settle_seconds=${SETTLE_SECONDS:-300}
+[[ $settle_seconds =~ ^(0|[1-9][0-9]{0,5})$ ]] || refuse 'SETTLE_SECONDS must be a whole number of seconds, such as 300'
 
 # `retry` ends the update's wait for the reboot, and with it the check of the node's data.
 keep_waiting='do not retry before the task has ended, so that the data is checked after the reboot'
@@ -42,24 +44,67 @@ refuse_call() {
     [[ ! $error =~ An\ error\ occurred\ \(([A-Za-z.]+)\) ]] || code=${BASH_REMATCH[1]}
     case $code in
     UnauthorizedOperation) refuse "EC2 denies $1; attach the policy in $page, then retry" ;;
-    InvalidAMIID.*) refuse "EC2 cannot use $image ($code); apply again with an available AMI of the cluster's region" ;;
     *) refuse "$1 failed ($code); fix the cause in the line above, then retry" ;;
     esac
 }
 
-# Sets `root_volume`, `root_gib` and `other_gib`, which is the total size of the instance's other EBS volumes.
+# Fails after EC2 has refused the task. Its likeliest reason is an image that is smaller than the root volume.
+refuse_task() {
+    local pattern='An error occurred \(([A-Za-z.]+)\) when calling the [A-Za-z]+ operation( \([^)]*\))?: (.*[^ ])'
+    [[ $(last_error) =~ $pattern && ${BASH_REMATCH[1]} != UnauthorizedOperation ]] ||
+        refuse_call CreateReplaceRootVolumeTask
+
+    local code=${BASH_REMATCH[1]} reason=${BASH_REMATCH[3]} remedy='fix the cause, then retry'
+    case $code in
+    InvalidAMIID.* | InvalidParameter* | InvalidBlockDeviceMapping | InvalidSnapshot* | Unsupported*)
+        remedy="apply again with an AMI of the cluster's region that meets the requirements in $page"
+        ;;
+    esac
+    # The worker stores 200 characters of a line.
+    ((${#reason} <= 150)) || fold -s -w 200 <<<"$reason" >&2
+    echo "$code for $image; $remedy" >&2
+    refuse "EC2 refuses the task (root volume: $root_gib GiB): $reason"
+}
+
+# Prints a time as YYYYMMDDhhmmss, because EC2 and the versions of the CLI spell times differently.
+sortable_time() {
+    local digits=${1//[!0-9]/}
+    echo "${digits:0:14}"
+}
+
+# Sets `unfinished` to the instance's unfinished tasks, and `last_task` and `last_start` to its latest successful task
+# with the image.
+read_tasks() {
+    local tasks id state its_image start
+    tasks=$(ec2 describe-replace-root-volume-tasks --filters "Name=instance-id,Values=$instance" \
+        --query 'ReplaceRootVolumeTasks[].[ReplaceRootVolumeTaskId, TaskState, ImageId, StartTime]') ||
+        refuse_call DescribeReplaceRootVolumeTasks
+
+    unfinished='' last_task='' last_start=''
+    while read -r id state its_image start; do
+        start=$(sortable_time "$start")
+        case $state in
+        '' | failed | failed-detached) ;;
+        succeeded) [[ $its_image != "$image" || $start < $last_start ]] || last_task=$id last_start=$start ;;
+        *) unfinished+=" $id" ;;
+        esac
+    done <<<"$tasks"
+}
+
+# Sets `root_volume`, `root_gib`, `root_created` and `other_gib`, which is the total size of the instance's other EBS
+# volumes.
 read_volumes() {
-    local volumes id size device
+    local volumes id size device created
     volumes=$(ec2 describe-volumes --filters "Name=attachment.instance-id,Values=$instance" \
-        --query "Volumes[].[VolumeId, Size, Attachments[?InstanceId=='$instance'].Device | [0]]") ||
+        --query "Volumes[].[VolumeId, Size, Attachments[?InstanceId=='$instance'].Device | [0], CreateTime]") ||
         refuse_call DescribeVolumes
 
     root_volume='' root_gib=0 other_gib=0
-    while read -r id size device; do
+    while read -r id size device created; do
         [ -n "$id" ] || continue
         [[ $size =~ ^[1-9][0-9]*$ ]] || refuse "EC2 reports no size for $id; retry"
         if [ "$device" = "$root_device" ]; then
-            root_volume=$id root_gib=$size
+            root_volume=$id root_gib=$size root_created=$(sortable_time "$created")
         else
             other_gib=$((other_gib + size))
         fi
@@ -89,14 +134,6 @@ and file system, or $move"
     fi
 }
 
-require_tag() {
-    [ "$accepts_image" != true ] || return 0
-    echo "The tag promises that no tool, such as Terraform, replaces an instance whose AMI has changed, and that the" \
-        "user data is safe to run again. If both are true, add it in that tool's code, or run:" >&2
-    echo "aws ec2 create-tags${AWS_REGION:+ --region $AWS_REGION} --resources $instance --tags Key=$tag,Value=true" >&2
-    refuse "$instance lacks the tag $tag=true; check what it promises in $page, add it, then retry"
-}
-
 create_task() {
     ec2 create-replace-root-volume-task --instance-id "$instance" --image-id "$image" \
         --client-token "$ESDB_ROLLOUT_RUN_ID" --no-delete-replaced-root-volume \
@@ -112,7 +149,7 @@ start_task() {
     if ! task=$(AWS_MAX_ATTEMPTS=1 create_task); then
         if [[ $(last_error) =~ $refusals ]] || ssm_was_refused "$(last_error)"; then
             problem=''
-            refuse_call CreateReplaceRootVolumeTask
+            refuse_task
         fi
         # If only the response was lost, the same token returns the same task.
         task=$(create_task) || { last_error >&2 && exit 1; }
@@ -154,19 +191,30 @@ $page"
     exit 1
 }
 
+# User data may reboot the node after its server has caught up, by when the worker would have selected the next voter.
+settle() {
+    local seconds=$((ssm_deadline - 10 - $(date +%s)))
+    if ((seconds >= settle_seconds)); then
+        seconds=$settle_seconds
+    elif ((settle_seconds > 0)); then
+        echo "warning: no time is left to wait for all of SETTLE_SECONDS ($settle_seconds); raise timeout_seconds" >&2
+    fi
+    ((seconds > 0)) || return 0
+    echo "waiting $seconds s, in case the user data reboots${root_volume:+; the old root volume is $root_volume}"
+    sleep "$seconds"
+}
+
 ssm_signal_no_effect
 
 # A task outlives a command that timed out, and `retry` has another run ID.
-has_ended="contains(['succeeded', 'failed', 'failed-detached'], TaskState)"
-unfinished=$(ec2 describe-replace-root-volume-tasks --filters "Name=instance-id,Values=$instance" \
-    --query "ReplaceRootVolumeTasks[?!$has_ended].ReplaceRootVolumeTaskId") ||
-    refuse_call DescribeReplaceRootVolumeTasks
+read_tasks
 if [ -n "$unfinished" ]; then
     ssm_withdraw_no_effect
     for task in $unfinished; do
         echo "waiting for the earlier task $task"
         wait_for_task
     done
+    settle
     no_restart_pending
     # That task has rebooted the node, so the worker must check the node and its disk before another one starts.
     if [ "$task_image" != "$image" ]; then
@@ -186,17 +234,29 @@ read -r old_image root_device accepts_image <<<"$description"
 # An instance that has the image is checked too, because that image may not have mounted the data volume.
 read_volumes
 require_data_volume
-if [ "$old_image" = "$image" ]; then
+# EC2 may still report the image after the old root volume was attached again.
+if [[ $old_image == "$image" && $root_created < $last_start ]]; then
+    old_image="a root volume from before task $last_task"
+elif [ "$old_image" = "$image" ]; then
     ssm_withdraw_no_effect
     no_restart_pending
     echo "$instance already has $image"
     exit
 fi
 
-require_tag
+# The refusal prints no command that adds the tag, because that alone would let Terraform replace every node.
+[ "$accepts_image" = true ] || refuse "$instance lacks the tag $tag=true; Terraform would replace it unless ami is in \
+ignore_changes; see $page, then retry"
 
 echo "replacing the root volume $root_volume of $instance, which has $old_image"
 start_task
+# In a rerun after a crash, the client token returns the task of the first run.
+if [[ $task == "$last_task" && $root_created < $last_start ]]; then
+    no_restart_pending
+    problem="task $task was undone; retry to start another"
+    exit 1
+fi
 wait_for_task
+settle
 no_restart_pending
 echo "$instance has $image; its old root volume $root_volume is kept"

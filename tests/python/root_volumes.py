@@ -9,6 +9,8 @@ It prints its own URL, and then each task that it creates or lists. The instance
     failed-detached   the task fails, and leaves no root volume
     lost-response     the first request for a task is executed, but gets a server error
     denied            the request for a task is denied
+    small-image       the request for a task is refused, because the image's root volume is too small
+    old-root          the instance has its first root volume again, and keeps its AMI ID
     large-root        the root volume has 1,000 GiB instead of 8
     no-data           the instance has no other volume
 
@@ -27,9 +29,14 @@ Nothing here was recorded on AWS. These are the assumptions, and their sources:
 6. After `failed`, the instance has its old volume and is rebooted. [guide] No source says whether the reboot precedes
    that state, so the script assumes neither. After `failed-detached`, it has no root volume. [model]
 7. A repeated client token returns the same task, and is an error with other parameters. [model, tokens]
+8. The request fails if the image's root volume is smaller than the instance's. [guide] No source has the message.
+9. A task creates its volume while it is `pending`, so `CreateTime` does not precede the task's `StartTime`. [model]
+10. `StartTime` is text [model], such as `2020-11-06 13:09:54.0` [guide] or `2022-03-14T15:16:28Z` (the examples of the
+    AWS CLI). We assume that both are in UTC.
 
 No source gives the default of DeleteReplacedRootVolume, so the mock requires it. None says what happens to a second
 task while one is unfinished, so the mock accepts it, and the tests count it. The error codes are EC2's general ones.
+None says for how long EC2 lists a task, or which AMI ID it reports once the old root volume is attached again.
 Not simulated: the user data, IAM, KMS, the checks of the image, and the attachment of a volume. An instance without a
 root volume keeps serving.
 """
@@ -41,13 +48,14 @@ import urllib.error
 import urllib.parse
 import urllib.request
 import xml.etree.ElementTree as ET
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 NAMESPACE = "http://ec2.amazonaws.com/doc/2016-11-15/"
 FIRST_IMAGE = "ami-00000000000000001"
 ROOT_DEVICE = "/dev/xvda"
 DATA_DEVICE = "/dev/sdf"
+LAUNCH_TIME = "2020-01-01T00:00:00"
 
 
 class Ec2Error(Exception):
@@ -63,11 +71,12 @@ class Task:
     image: str
     token: str
     state: str = "pending"
+    start: str = field(default_factory=lambda: time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime()))
 
     def xml(self) -> str:
         return (
             f"<replaceRootVolumeTaskId>{self.id}</replaceRootVolumeTaskId><instanceId>{self.instance}</instanceId>"
-            f"<taskState>{self.state}</taskState><imageId>{self.image}</imageId>"
+            f"<taskState>{self.state}</taskState><imageId>{self.image}</imageId><startTime>{self.start}Z</startTime>"
         )
 
 
@@ -100,10 +109,14 @@ class Ec2:
     def ended(self, instance: str, state: str) -> list[Task]:
         return [task for task in self.tasks if task.instance == instance and task.state == state]
 
+    def replacements(self, instance: str) -> list[Task]:
+        """The tasks that have led to the instance's current root volume."""
+        return [] if self.fault(instance) == "old-root" else self.ended(instance, "succeeded")
+
     def root_volume(self, instance: str) -> str | None:
         if self.ended(instance, "failed-detached"):
             return None
-        return f"vol-{0xA0 + len(self.ended(instance, 'succeeded')):x}{instance[-15:]}"
+        return f"vol-{0xA0 + len(self.replacements(instance)):x}{instance[-15:]}"
 
     def create_task(self, parameters: dict[str, str]) -> str:
         instance, image, token = (parameters[name] for name in ("InstanceId", "ImageId", "ClientToken"))
@@ -111,6 +124,8 @@ class Ec2:
         fault = self.fault(instance)
         if fault == "denied":
             raise Ec2Error(403, "UnauthorizedOperation")
+        if fault == "small-image":
+            raise Ec2Error(400, "InvalidParameterValue")
 
         with self.lock:
             task = next((task for task in self.tasks if task.token == token), None)
@@ -180,6 +195,8 @@ class Ec2:
                     element.text = root_id
                 root.find("size").text = "1000" if fault == "large-root" else "8"
                 root.find(".//device").text = ROOT_DEVICE
+                tasks = self.replacements(instance)
+                ET.SubElement(root, "createTime").text = f"{tasks[-1].start if tasks else LAUNCH_TIME}.500Z"
                 volumes.append(root)
             if fault == "no-data":
                 volumes.remove(data)
