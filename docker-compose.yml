@@ -14,7 +14,7 @@ x-ec2: &ec2
   AWS_EC2_METADATA_DISABLED: "true"
 
 x-node: &node
-  image: docker.kurrent.io/kurrent-lts/kurrentdb:26.0.3
+  image: docker.kurrent.io/kurrent-lts/kurrentdb:26.0.4
   # Runs the server only while the node's instance is running.
   # The published images name it kurrentd, and the vendor's public Dockerfile names it KurrentDB.
   entrypoint: [/follow-instance.sh, /opt/kurrentdb/kurrentd:/opt/kurrentdb/KurrentDB]
