@@ -25,8 +25,12 @@ pub(crate) enum Outlook {
     NotYet(Vec<Reason>),
 }
 
-/// The checks whose remedy offers `--waive`.
-const ADVISES_A_WAIVER: [&str; 5] = [
+/// The checks that an option of `apply` settles, such as `--waive`.
+const ADVISES_A_WAIVER: [&str; 9] = [
+    reason::KONTROL_PLANE_NEEDS_GATES,
+    reason::LATER_VERSION_INSTALLED,
+    reason::NO_LICENSE,
+    reason::NO_RECENT_BACKUP,
     reason::OTHER_NAME,
     reason::INFRASTRUCTURE_AS_CODE,
     reason::SERVER_CRASH_LOOP,
@@ -144,7 +148,7 @@ mod tests {
         let waiting = Tracked::empty(UpdateId(Uuid::max()));
         let withdraws = replaces.then_some(waiting.update);
         let request = serde_json::from_value(json!({ "cluster": "prod", "supersedes": withdraws })).unwrap();
-        let follow_up = FollowUp { request, withdraws, retries_planned: false };
+        let follow_up = FollowUp { request, withdraws, retries_planned: false, waivers: Vec::new() };
         let reasons = vec![Reason { code: code.into(), found: "".into(), wanted: "".into(), remedy: "".into() }];
         let found =
             Assessment { checks: vec![], reasons, missing: vec![], plan: None, steps: vec![], cluster_id: "".into() };

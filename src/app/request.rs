@@ -92,7 +92,8 @@ impl Submission {
         Self { request, waivers, retries_planned: false }
     }
 
-    pub(crate) fn of_follow_up(follow_up: &crate::update::follow_up::FollowUp, waivers: Vec<CheckWaived>) -> Self {
+    pub(crate) fn of_follow_up(follow_up: &crate::update::follow_up::FollowUp, mut waivers: Vec<CheckWaived>) -> Self {
+        waivers.extend_from_slice(&follow_up.waivers);
         Self { request: follow_up.request.clone(), waivers, retries_planned: follow_up.retries_planned }
     }
 

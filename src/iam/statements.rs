@@ -94,7 +94,7 @@ const fn allow(
 pub(crate) const STATEMENTS: &[Template] = &[
     allow("Describe", Always, Any, Unconditional, &[
         "ec2:DescribeInstances", "ec2:DescribeInstanceTypes", "ec2:DescribeInstanceTypeOfferings",
-        "ec2:DescribeInstanceStatus", "ec2:DescribeVolumes"]),
+        "ec2:DescribeInstanceStatus", "ec2:DescribeSnapshots", "ec2:DescribeVolumes"]),
     allow("DescribeAttributes", Always, Instances, Unconditional, &["ec2:DescribeInstanceAttribute"]),
     allow("StopAndStart", StopAndStart, Instances, Unconditional, &["ec2:StopInstances", "ec2:StartInstances"]),
     // This starts no further instance, because a call needs a permission for each of its resources.

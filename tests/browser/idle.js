@@ -153,7 +153,7 @@ export async function assertBooking(page, cluster) {
 
   const bookings = page.getByRole('region', { name: 'Bookings' });
   await bookings.getByText(`1 Jul ${year}, 02:00`).waitFor();
-  assert.match(await bookings.innerText(), /scheduled.*audit/is);
+  assert.match(await bookings.innerText(), /booked.*audit/is);
   assert.ok(await page.getByText(IDLE).isVisible());
 
   await perform(page, 'Cancel booking', 'not needed', 'Cancel the update');

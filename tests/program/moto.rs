@@ -51,6 +51,32 @@ fn boto(fixture: &Fixture, code: &str) -> String {
     fixture.program(&python().unwrap(), &["-c", &format!("{prelude}{code}")]).run_ok()
 }
 
+/// Each instance has only its root volume, until one gets a data volume.
+fn the_printed_backup_lets_an_upgrade_pass(fixture: &Fixture) {
+    let refusals = || {
+        let (_, plan, _) =
+            fixture.run(&["plan", "--run", "upgrade", "--argument", "version=26.1.3", "--output", "json"]);
+        serde_json::from_str::<Value>(&plan).unwrap()["reasons"].as_array().unwrap().clone()
+    };
+    let back_up = || {
+        let [refusal] = &refusals()[..] else { panic!("{:?}", refusals()) };
+        assert_eq!(refusal["code"], "noRecentBackup");
+        let command = refusal["remedy"].as_str().unwrap().split('`').find(|part| part.starts_with("aws ")).unwrap();
+        let directory = Path::new(&python().unwrap()).parent().unwrap().display().to_string();
+        fixture.program("sh", &["-c", &format!("PATH='{directory}':$PATH; {command}")]).run_ok();
+        assert_eq!(refusals(), Vec::<Value>::new());
+    };
+
+    back_up();
+    boto(
+        fixture,
+        "for i in [named(f'esdb-{n}') for n in range(1, 5)]:\n  \
+         v = ec2.create_volume(Size=8, AvailabilityZone=i['Placement']['AvailabilityZone'])\n  \
+         ec2.attach_volume(VolumeId=v['VolumeId'], InstanceId=i['InstanceId'], Device='/dev/sdf')",
+    );
+    back_up();
+}
+
 #[test]
 fn an_update_completes_with_moto_as_ec2() {
     let Some(mut fixture) = start_moto() else { return };
@@ -67,6 +93,9 @@ fn an_update_completes_with_moto_as_ec2() {
     assert_eq!(again, created.replace(" created", " exists"), "the second time changes nothing");
 
     fixture.start_sim(&options);
+    fixture.extend_config(
+        "[commands.upgrade]\ncommand = ['true']\nrestarts = 'process'\narguments = { version = '.*' }\n",
+    );
     fixture.run_retrying(&["init"]);
     let _worker = fixture.worker();
 
@@ -78,6 +107,8 @@ fn an_update_completes_with_moto_as_ec2() {
     findings.dedup();
     assert_eq!(plan["verdict"], "readyWithWarnings", "{plan:#}");
     assert_eq!(findings, ["cpuOptions"], "only the checks that moto has no data for are unknown: {plan:#}");
+
+    the_printed_backup_lets_an_upgrade_pass(&fixture);
 
     let started = fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "5m"]);
     let history = fixture.history(started.lines().next().unwrap().trim());

@@ -314,11 +314,12 @@ fn the_capacity_policy_allows_changes_only_to_the_workers_reservations() {
 }
 
 /// Actions that support neither resource nor tag conditions, according to AWS's Service Authorization Reference.
-const UNBOUND: [&str; 5] = [
+const UNBOUND: [&str; 6] = [
     "DescribeInstances",
     "DescribeInstanceStatus",
     "DescribeInstanceTypes",
     "DescribeInstanceTypeOfferings",
+    "DescribeSnapshots",
     "DescribeVolumes",
 ];
 

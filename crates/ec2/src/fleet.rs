@@ -27,7 +27,7 @@ use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use crate::domain::ec2::account_remedy;
 use crate::domain::environment::{AwsAccount, CredentialsState, UNTRUSTED_CERTIFICATE};
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
-use crate::domain::inspection::Inspection;
+use crate::domain::inspection::{Inspection, Snapshot};
 use crate::domain::instance::{FENCE_TAG, Instance, InstanceState, TypeInfo};
 use crate::ports::{CallClass, Done, Fleet, FleetError, Wanted};
 
@@ -595,6 +595,10 @@ impl Fleet for Ec2Fleet {
 
     async fn attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
         self.read_attached_volumes(ids).await
+    }
+
+    async fn snapshots(&self, volumes: &[String]) -> Result<Vec<Snapshot>, FleetError> {
+        self.read_snapshots(volumes).await
     }
 }
 

@@ -1,11 +1,11 @@
-//! Read-only EC2 queries for the preflight checks: instance attributes, scheduled events, volumes, and permissions,
-//! which are checked with dry runs.
+//! Read-only EC2 queries for the preflight checks: instance attributes, scheduled events, volumes, snapshots, and
+//! permissions, which are checked with dry runs.
 
 use std::collections::BTreeMap;
 use std::error::Error;
 
 use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
-use aws_sdk_ec2::types::{AttributeValue, InstanceAttributeName};
+use aws_sdk_ec2::types::{AttributeValue, InstanceAttributeName, SnapshotState};
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 use tokio::sync::Semaphore;
@@ -13,12 +13,16 @@ use tokio::sync::Semaphore;
 use super::fleet::{Ec2Fleet, fence_tag, filter, fleet_error, from_sdk_error, non_empty};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::inspection::{
-    Attributes, CONCURRENT_EC2_READS, Ec2Answer, IamAction, Inspection, Right, ScheduledEvent, Unanswered, Volume,
+    Attributes, CONCURRENT_EC2_READS, Ec2Answer, IamAction, Inspection, Right, ScheduledEvent, Snapshot, Unanswered,
+    Volume,
 };
 use crate::ports::FleetError;
 
 /// A tag value that no update writes, so that a dry run executed by mistake cannot delete a real tag.
 const NO_UPDATE: &str = "dry-run";
+
+/// EC2's maximum.
+const SNAPSHOTS_PER_PAGE: i32 = 1000;
 
 /// The instances that the update changes, and the types that each may be started with.
 type Touched<'a> = BTreeMap<&'a InstanceId, &'a Vec<InstanceType>>;
@@ -47,6 +51,7 @@ impl Ec2Fleet {
             events: Some(events),
             volumes: Some(volumes),
             rights: verbs.into_iter().zip(rights).filter_map(|(verb, right)| Some((verb, right?))).collect(),
+            backups: None,
         }
     }
 
@@ -122,6 +127,14 @@ impl Ec2Fleet {
         Ok(volumes)
     }
 
+    pub(super) async fn read_snapshots(&self, volumes: &[String]) -> Result<Vec<Snapshot>, FleetError> {
+        let request = self.client().describe_snapshots().owner_ids("self").max_results(SNAPSHOTS_PER_PAGE);
+        let request = request.filters(filter("volume-id", volumes.iter().map(String::as_str)));
+        let described = request.into_paginator().items().send().try_collect().await;
+        let described = described.map_err(|e| from_sdk_error("DescribeSnapshots", e))?;
+        Ok(described.into_iter().filter_map(usable_snapshot).collect())
+    }
+
     /// Checks one permission with a dry run on all the instances. Returns `None` if there is nothing to check.
     async fn check_permission(&self, verb: IamAction, instances: &Touched<'_>, slots: &Semaphore) -> Option<Right> {
         let all = || Some(instances.keys().map(|id| id.0.clone()).collect());
@@ -187,6 +200,17 @@ impl Ec2Fleet {
         }
         worst
     }
+}
+
+/// `None` for a snapshot that has failed, or is in the Recycle Bin.
+fn usable_snapshot(described: aws_sdk_ec2::types::Snapshot) -> Option<Snapshot> {
+    let is_completed = match described.state? {
+        SnapshotState::Completed => true,
+        SnapshotState::Pending => false,
+        _ => return None,
+    };
+    let started_at = jiff::Timestamp::from_second(described.start_time?.secs()).ok()?;
+    Some(Snapshot { volume: described.volume_id?, started_at, is_completed })
 }
 
 /// Makes calls that follow one another, once a slot is free.

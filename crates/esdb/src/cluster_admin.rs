@@ -17,16 +17,11 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::license::License;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
+use esdb_rollout_core::domain::survey_details::NodeOptions;
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
 impl HttpAdmin {
-    /// Reads a boolean option of a node.
-    async fn flag(&self, node: &Address, name: &str) -> Result<bool, NodeError> {
-        let body = self.get(node, "/info/options", self.credentials.as_ref()).await?;
-        gossip::parse_flag(&body, name).map_err(|e| unreadable(node, "GET /info/options", e))
-    }
-
     /// Reads and parses a node's `/stats`. Returns `None` if the endpoint is disabled or denied to this user.
     async fn statistics<T>(&self, node: &Address, parse: fn(&[u8]) -> Option<T>) -> Result<Option<T>, NodeError> {
         match self.get(node, "/stats", self.credentials.as_ref()).await {
@@ -89,12 +84,14 @@ impl ClusterAdmin for HttpAdmin {
         }
     }
 
-    async fn is_in_memory(&self, node: &Address) -> Result<Option<bool>, NodeError> {
-        self.flag(node, "MemDb").await.map(Some)
-    }
-
-    async fn is_archiver(&self, node: &Address) -> Result<Option<bool>, NodeError> {
-        self.flag(node, "Archiver").await.map(Some)
+    async fn options(&self, node: &Address) -> Result<Option<NodeOptions>, NodeError> {
+        let body = self.get(node, "/info/options", self.credentials.as_ref()).await?;
+        let flag = |name| gossip::parse_flag(&body, name).map_err(|e| unreadable(node, "GET /info/options", e));
+        Ok(Some(NodeOptions {
+            is_in_memory: flag("MemDb")?,
+            is_archiver: flag("Archiver")?,
+            is_data_plane_node: flag("IsDataPlaneNode")?,
+        }))
     }
 
     async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {

@@ -98,6 +98,7 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Opt
         | "DescribeInstanceAttribute"
         | "DescribeInstanceStatus"
         | "DescribeVolumes"
+        | "DescribeSnapshots"
         | "DescribeInstanceTypes"
         | "DescribeInstanceTypeOfferings"
         | "DescribeLaunchTemplateVersions"
@@ -133,6 +134,7 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Opt
         "DescribeInstanceAttribute" => ec2_facts::instance_attribute(world, parameters),
         "DescribeInstanceStatus" => ec2_facts::instance_status(world, parameters),
         "DescribeVolumes" => ec2_facts::volumes(world, parameters),
+        "DescribeSnapshots" => ec2_facts::snapshots(world, parameters),
         "DescribeInstanceTypes" => describe_instance_types(world, parameters),
         "DescribeLaunchTemplateVersions" => auto_scaling::launch_template_versions(world, parameters),
         "CreateCapacityReservation" => ec2_capacity::create(world, parameters),

@@ -96,6 +96,27 @@ pub(super) fn volumes(world: &mut World, parameters: &Parameters) -> Result<Stri
     Ok(element("volumeSet", &set) + &next)
 }
 
+pub(super) fn snapshots(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+    let filters = parameters.filters();
+    let [(name, volumes)] = filters.as_slice() else {
+        return Err(fault("InvalidParameterValue", "the simulated EC2 requires exactly one snapshot filter"));
+    };
+    if name != "volume-id" {
+        return Err(invalid_filter(name));
+    }
+
+    let snapshots = world.snapshots(volumes)?;
+    let (page, next) = paged(&snapshots, parameters)?;
+    let mut set = String::new();
+    for snapshot in page {
+        let item = text("volumeId", &snapshot.volume)
+            + &text("status", if snapshot.is_completed { "completed" } else { "pending" })
+            + &text("startTime", &snapshot.started_at.to_string());
+        set += &element("item", &item);
+    }
+    Ok(element("snapshotSet", &set) + &next)
+}
+
 /// Renders an instance's [`details`](Instance::details) for `DescribeInstances`, except for its [`placement`].
 pub(super) fn instance_details(instance: &Instance) -> String {
     let details = &instance.details;

@@ -376,6 +376,9 @@ async fn options(State(node): State<Node>) -> Response {
     if is_archiver {
         body.push(option("Archiver", "Cluster", "Sets this node as an Archiver node.", "True".into()));
     }
+    if node.world.with(|w| w.is_data_plane_node(node.n)) {
+        body.push(option("IsDataPlaneNode", "Cluster", "Lets the Kontrol Plane appoint the leader.", "True".into()));
+    }
     json(&node.version, GET, None, &body)
 }
 

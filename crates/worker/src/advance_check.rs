@@ -32,7 +32,7 @@ pub async fn check_in_advance(
         return Ok(None);
     }
 
-    let spec = resolve_spec(&request.spec, &request.cluster, commands);
+    let spec = resolve_spec(&request.spec, &request.cluster, commands).counted_as_due();
     let mut waivers = booked.state().waivers.clone();
     waivers.retain(|waiver| waiver.until.is_none_or(|until| until > booking.due_at));
     let subject = Subject { spec: &spec, request, waivers: &waivers, stored: Some(booked.as_recent()) };

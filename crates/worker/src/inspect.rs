@@ -8,7 +8,7 @@ use super::survey::SurveyRequest;
 use crate::codec::decode;
 use crate::concurrent::{describe_each, read_each};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision, UpdateId};
-use crate::domain::inspection::{Asked, Unanswered};
+use crate::domain::inspection::{Asked, Backups, Ec2Answer, Unanswered};
 use crate::domain::instance::Instance;
 use crate::domain::license::License;
 use crate::domain::reason::Code;
@@ -17,7 +17,7 @@ use crate::lifecycle::limits::NODE_CALL_TIMEOUT;
 use crate::lifecycle::observed::{PastChange, Survey, SurveyedMember};
 use crate::lifecycle::state::fold;
 use crate::plan::failed_check;
-use crate::ports::{ClusterAdmin, EventLog, NodeError, ReadError};
+use crate::ports::{ClusterAdmin, EventLog, Fleet, NodeError, ReadError};
 use crate::store::reads::{UNTIMED, read_update, recent_admissions};
 
 /// The number of past updates used to estimate durations. It is small because machines and load change, and because
@@ -104,6 +104,22 @@ impl NodesAndHistory {
         }
         Self { scavenges, reasons, past }
     }
+}
+
+/// Queries the members' volumes and their snapshots.
+pub(super) async fn query_backups(fleet: &dyn Fleet, survey: &Survey) -> Ec2Answer<Backups> {
+    let mut backups = Backups::default();
+    let instances = survey.members.values().map(|member| member.instance.id.clone());
+    let instances = Vec::from_iter(instances.filter(InstanceId::is_known));
+    if !instances.is_empty() {
+        backups.volumes = fleet.attached_volumes(&instances).await?;
+    }
+
+    let volumes = Vec::from_iter(backups.volumes.iter().map(|volume| volume.id.clone()));
+    if !volumes.is_empty() {
+        backups.snapshots = fleet.snapshots(&volumes).await?;
+    }
+    Ok(backups)
 }
 
 /// Queries a node's license. `Err` describes why the query failed.

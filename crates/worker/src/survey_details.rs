@@ -10,13 +10,12 @@ use super::perform::query_node;
 use super::survey::{SurveyRequest, fleet_failed};
 use crate::concurrent::read_each;
 use crate::domain::capacity::WantedPlace;
-use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::ids::InstanceId;
 use crate::domain::instance::InstanceState;
 use crate::domain::survey_details::SurveyDetails;
 use crate::event::{Operation, UpdateRequested};
 use crate::lifecycle::observed::Survey;
 use crate::plan::may_scale_down;
-use crate::ports::NodeError;
 
 /// The lifetime of the reservations in a dry run. It matters only if an endpoint executes the dry run by mistake.
 const DRY_RUN_LIFETIME: Duration = Duration::from_hours(1);
@@ -66,14 +65,17 @@ pub(super) async fn survey_details(
     // A stopped instance cannot respond, and has nothing in memory to lose.
     let running =
         Vec::from_iter(survey.members.iter().filter(|(_, member)| member.instance.state == InstanceState::Running));
-    let asked_if_in_memory = if operation.leaves_the_node_serving() { Vec::new() } else { running.clone() };
-    let asked_for_usage = if may_scale_down(survey) { running } else { Vec::new() };
+    let asked_for_usage = if may_scale_down(survey) { running.clone() } else { Vec::new() };
     let admin = &cluster.admin;
-    let (in_memory, usages) = tokio::join!(
-        read_each(asked_if_in_memory, |(_, member)| admin.is_in_memory(&member.address)),
+    let (options, usages) = tokio::join!(
+        read_each(running, |(_, member)| admin.options(&member.address)),
         read_each(asked_for_usage, |(_, member)| query_node(&member.address, admin.usage(&member.address)))
     );
-    details.in_memory.extend(in_memory.into_iter().filter_map(|((name, _), response)| flag_of(name, response)));
+    for ((name, _), options) in options {
+        if let Some(options) = options.map_err(|error| error.to_string()).transpose() {
+            details.options.insert(name.clone(), options);
+        }
+    }
     for ((name, _), usage) in usages {
         if let Some(usage) = usage.flatten() {
             details.usage.insert(name.clone(), usage);
@@ -85,12 +87,8 @@ pub(super) async fn survey_details(
     }
 
     if let Operation::Scavenge(_) = operation {
-        let members = Vec::from_iter(survey.members.iter().filter(|(_, member)| !member.instance.state.is_off()));
-        let archivers = read_each(&members, |(_, member)| admin.is_archiver(&member.address)).await;
-        details.archivers.extend(archivers.into_iter().filter_map(|((name, _), response)| flag_of(name, response)));
-
         // Every node forwards this request to the leader, so the first response is enough.
-        for (_, member) in members {
+        for member in survey.members.values().filter(|member| !member.instance.state.is_off()) {
             let response = cluster.admin.auto_scavenge(&member.address).await;
             let has_responded = response.is_ok();
             details.auto_scavenge = Some(response.map_err(|error| error.to_string()));
@@ -100,12 +98,6 @@ pub(super) async fn survey_details(
         }
     }
     Some(details)
-}
-
-/// `None` if the node does not report the option.
-fn flag_of(node: &NodeName, response: Result<Option<bool>, NodeError>) -> Option<(NodeName, Result<bool, String>)> {
-    let flag = response.map_err(|error| error.to_string()).transpose()?;
-    Some((node.clone(), flag))
 }
 
 /// The reservations that the update may request, for a dry run.

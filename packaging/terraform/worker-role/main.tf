@@ -31,7 +31,7 @@ locals {
       Sid = "Describe"
       Action = [
         "ec2:DescribeInstances", "ec2:DescribeInstanceTypes", "ec2:DescribeInstanceTypeOfferings",
-        "ec2:DescribeInstanceStatus", "ec2:DescribeVolumes",
+        "ec2:DescribeInstanceStatus", "ec2:DescribeSnapshots", "ec2:DescribeVolumes",
       ]
       Resource = ["*"]
     },

@@ -30,8 +30,8 @@ pub struct OperationArgs {
     /// Argument for the --run command, such as version=24.10.14. Can be repeated
     #[arg(long = "argument", value_name = "NAME=VALUE", requires = "run", value_parser = argument)]
     pub arguments: Vec<(String, String)>,
-    /// With --run, the server version to expect afterwards, such as 24.10.14. The update stops at a node that reports a
-    /// different version
+    /// With --run, the server version to expect afterwards. The update stops at a node that reports another. Default: the
+    /// argument `version` of a command that restarts its node, if it is a release such as 24.10.17
     #[arg(long, value_name = "VERSION", requires = "run", value_parser = version)]
     pub expect_version: Option<String>,
     /// With --strategy scavenge, the percentage of time that a node spends scavenging (1 to 100)

@@ -127,7 +127,7 @@ pub async fn execute(
 
     let freezes = ActiveFreezes::read(&clusters, log, clock).await;
     match args.output {
-        Output::Json if accounts.is_empty() => note_each(freezes.lines(clock.wall())),
+        Output::Json if accounts.is_empty() => note_each(freezes.lines(clock)),
         Output::Json => {
             for account in &accounts {
                 ignore_broken_pipe(print(&freezes.status_json(account)?))?;
@@ -137,12 +137,12 @@ pub async fn execute(
             if unknown.is_none() {
                 note("no updates");
             }
-            note_each(freezes.lines(clock.wall()));
+            note_each(freezes.lines(clock));
             note_each(scheduled_events(log, clock, &clusters).await);
         }
         Output::Table => {
             let mut screen = screen(&accounts, &forecasts, form(), clock.wall());
-            screen.push_all(freezes.lines(clock.wall()));
+            screen.push_all(freezes.lines(clock));
             ignore_broken_pipe(print_screen(&screen))?;
             note_each(scheduled_events(log, clock, &clusters).await);
         }

@@ -162,7 +162,7 @@ pub async fn execute(
         StatusOutput::Table => {
             // If the freeze is blocking the update, the status already shows the freeze as the reason for waiting.
             let is_frozen = account.progress.waiting.as_ref().is_some_and(|why| why.code == FROZEN);
-            let freezes = Vec::from_iter(freezes.lines(clock.wall()).filter(|_| !is_frozen));
+            let freezes = Vec::from_iter(freezes.lines(clock).filter(|_| !is_frozen));
             let mut notes = scheduled;
             if observed.is_led() {
                 notes.extend(kept_nodes_note(&observed.tracked, log, clock).await);
@@ -294,7 +294,7 @@ impl Sources<'_> {
     async fn show_without_update(&self, cluster: &ClusterName, bookings: &[Notice]) -> Result<Exit, Failure> {
         const START: &str = "`esdb-rollout apply` (or `start`, if a standing worker runs)";
         let freezes = ActiveFreezes::read([cluster], self.log, self.clock).await;
-        for line in freezes.lines(self.clock.wall()) {
+        for line in freezes.lines(self.clock) {
             note(&line);
         }
 

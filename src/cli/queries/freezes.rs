@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::app::failure::Failure;
@@ -47,8 +46,9 @@ impl ActiveFreezes {
     }
 
     /// Formats one line per frozen cluster.
-    pub fn lines(&self, now: Timestamp) -> impl Iterator<Item = String> {
-        self.0.iter().map(move |(cluster, freeze)| plain(&format!("FROZEN: {}", freeze.told(cluster, now))))
+    pub fn lines(&self, clock: &dyn Clock) -> impl Iterator<Item = String> {
+        let told = |(cluster, freeze): (_, &Freeze)| freeze.told_in(clock.zone(), cluster, clock.wall());
+        self.0.iter().map(told).map(|told| plain(&format!("FROZEN: {told}")))
     }
 
     /// Formats an update's status as one line of JSON, with a `frozen` field if its cluster is frozen.

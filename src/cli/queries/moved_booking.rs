@@ -10,8 +10,8 @@ use crate::cli::args::request::RequestArgs;
 use crate::cli::named;
 use crate::cli::output::print::note;
 use crate::config::Config;
-use crate::domain::ids::{NodeTypes, Revision};
-use crate::event::{CheckWaived, UpdateRequested};
+use crate::domain::ids::NodeTypes;
+use crate::event::UpdateRequested;
 use crate::plan::Waiver;
 use crate::ports::{Clock, EventLog};
 use crate::store::summaries::admitted_since;
@@ -70,15 +70,7 @@ fn movable(old: &Tracked, clock: &dyn Clock) -> Result<Submission, Failure> {
         );
     }
 
-    let as_event = |Waiver { check, node, until, by, why, .. }| CheckWaived {
-        answers: Revision(0),
-        check: Some(check),
-        node,
-        until,
-        by,
-        why,
-    };
-    let waivers = old.state().waivers.iter().cloned().map(as_event).collect();
+    let waivers = old.state().waivers.iter().map(Waiver::repeated).collect();
     Ok(Submission::new(UpdateRequested { by: None, ..booking.request.clone() }, waivers))
 }
 

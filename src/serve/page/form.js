@@ -21,6 +21,12 @@ let hasChosenGate = false;
 
 const isResize = () => operation.value === 'Ec2InstanceTypeUpdate';
 
+/** The chosen gate. The one before each node includes the leader. */
+function gate() {
+  if (input('start-each').checked) return 'eachNode';
+  return input('start-gate').checked ? 'beforeLeader' : undefined;
+}
+
 /** The current minute, as a `datetime-local` field writes it. */
 const localMinute = () => new Date(Date.now() - 60_000 * new Date().getTimezoneOffset()).toISOString().slice(0, 16);
 
@@ -56,7 +62,7 @@ function request() {
     ...(nodes.length > 0 && nodes.join() !== 'all' && { nodes }),
     ...(input('start-at').value && { notBefore: new Date(input('start-at').value).toISOString() }),
     ...(days.value && { window: maintenanceWindow() }),
-    ...(input('start-gate').checked && { gates: ['beforeLeader'] }),
+    ...(gate() && { gates: [gate()] }),
   };
 }
 
@@ -74,7 +80,7 @@ function refresh() {
   if (!hasChosenGate) input('start-gate').checked = !days.value && !input('start-at').value;
   showFields('.resize-only', isResize());
   showFields('#start-window', Boolean(days.value));
-  const needsAnother = input('start-gate').checked && !mayApprove;
+  const needsAnother = gate() && !mayApprove;
   show('gate-hint', needsAnother && 'Your token cannot approve this update, so someone else must approve.');
   show('start-wrong');
 }
@@ -105,7 +111,9 @@ export function openForm(/** @type {Clusters} */ seen, /** @type {Cluster} */ { 
   if ([...operation.options].some(({ value }) => value === chosen)) operation.value = chosen;
 
   // An option that has a value must not be out of sight.
-  moreOptions.open = [...moreOptions.querySelectorAll('input')].some(({ value }) => value);
+  moreOptions.open = [...moreOptions.querySelectorAll('input')].some(({ type, checked, value }) =>
+    type === 'checkbox' ? checked : value,
+  );
   input('start-at').min = localMinute();
   startPlanning();
   refresh();

@@ -36,7 +36,7 @@ export function showBookings(/** @type {View} */ { seen, cluster }) {
     const { update, what, dueAt } = booking;
     const warning = bookingWarning(booking);
     const time = el('strong', {}, clock(dueAt));
-    const title = el('span', {}, badge('scheduled'), ' ', time, ': ', renderRequest(what), byAndWhy(booking));
+    const title = el('span', {}, badge('scheduled', 'booked'), ' ', time, ': ', renderRequest(what), byAndWhy(booking));
     const cancel = seen.maySteer && actionButton({ action: 'cancel', cluster: cluster.name, update }, 'Cancel booking');
     return el('li', {}, el('div', { class: 'heading' }, title, cancel), warning && el('p', {}, renderText(warning)));
   });

@@ -15,6 +15,7 @@ const GATES = { beforeLeader: 'before the leader', afterFirst: 'after the first 
 const FIELDS = {
   '--canary': 'Canary',
   '--fallback-types': 'Fallback types',
+  eachNode: 'Require approval before each node',
   '--nodes': 'Nodes',
   '--not-before': 'Start time',
   '--window': 'Maintenance window',
@@ -121,8 +122,10 @@ function renderFindings(/** @type {Plan} */ plan, /** @type {string[]} */ waive,
   });
 }
 
-function renderStep(/** @type {Plan['steps'][0]} */ { node, role, fromType, toType, outOfServiceSeconds, already }) {
-  const change = already ? 'no change' : fromType === toType ? fromType : `${fromType} → ${toType}`;
+function renderStep(/** @type {Plan['steps'][0]} */ step) {
+  const { node, role, fromType, toType, fromVersion = 'unknown', toVersion, outOfServiceSeconds, already } = step;
+  const [from, to] = toVersion ? [fromVersion, toVersion] : [fromType, toType];
+  const change = already ? 'no change' : from === to ? from : `${from} → ${to}`;
   const outage = already || !outOfServiceSeconds ? '' : `, out of service for about ${took(outOfServiceSeconds)}`;
   return el('li', {}, el('strong', {}, node), ` (${ROLES[role]}): `, el('span', { class: 'whole' }, change), outage);
 }

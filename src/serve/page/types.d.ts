@@ -194,6 +194,8 @@ export type Plan = {
     role: string;
     fromType: string;
     toType: string;
+    fromVersion?: string;
+    toVersion?: string;
     outOfServiceSeconds: number | null;
     already?: string;
   }[];

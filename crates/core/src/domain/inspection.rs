@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::auto_scaling::AttachedVolume;
 use super::ec2::CallClass;
 use super::ids::InstanceId;
 
@@ -152,6 +153,22 @@ pub struct Volume {
     pub kms_key: Option<String>,
 }
 
+/// An EBS snapshot that is completed or pending.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    pub volume: String,
+    /// The moment whose data it has.
+    pub started_at: jiff::Timestamp,
+    pub is_completed: bool,
+}
+
+/// The members' volumes, and their snapshots.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Backups {
+    pub volumes: Vec<AttachedVolume>,
+    pub snapshots: Vec<Snapshot>,
+}
+
 /// The results of all queries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inspection {
@@ -161,6 +178,8 @@ pub struct Inspection {
     pub volumes: Option<Ec2Answer<Vec<Volume>>>,
     /// For each action, the worst dry run result among the instances that will be updated.
     pub rights: BTreeMap<IamAction, Right>,
+    /// Queried only for a move to another release line.
+    pub backups: Option<Ec2Answer<Backups>>,
 }
 
 impl Inspection {
@@ -177,7 +196,8 @@ impl Inspection {
             Right::Unknown(error) => Some(error),
             Right::Allowed | Right::Denied(_) => None,
         });
-        attributes.chain(events).chain(volumes).chain(rights)
+        let backups = self.backups.iter().filter_map(|backups| backups.as_ref().err());
+        attributes.chain(events).chain(volumes).chain(rights).chain(backups)
     }
 }
 

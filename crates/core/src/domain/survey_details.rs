@@ -44,6 +44,17 @@ pub const STACK_ADVICE: &str = "changing the type in the stack's template can st
     replaces them if the AMI has changed or their Auto Scaling group has an UpdatePolicy. Execute no change set that \
     replaces a member: first follow docs/how-to/cloudformation.md";
 
+/// The server's options that preflight checks read (`GET /info/options`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NodeOptions {
+    /// `MemDb`: the database exists only in memory.
+    pub is_in_memory: bool,
+    /// `Archiver`.
+    pub is_archiver: bool,
+    /// `IsDataPlaneNode`: the Kontrol Plane appoints the leader.
+    pub is_data_plane_node: bool,
+}
+
 /// Facts about the members that are collected once, before the update is planned.
 #[derive(Clone, Debug, Default)]
 pub struct SurveyDetails {
@@ -51,12 +62,10 @@ pub struct SurveyDetails {
     pub client_tokens: BTreeMap<InstanceId, String>,
     /// The inputs of the checks for reserved capacity. `None` if they were not queried.
     pub reservations: Option<ReservationInspection>,
-    /// Whether each node keeps its database only in memory (`MemDb`). Nodes that were not queried are omitted.
-    pub in_memory: BTreeMap<NodeName, Asked<bool>>,
+    /// Nodes that were not queried are omitted.
+    pub options: BTreeMap<NodeName, Asked<NodeOptions>>,
     /// The status of auto-scavenge, if it was queried. `Ok(None)` means that the feature is not enabled.
     pub auto_scavenge: Option<Asked<Option<AutoScavenge>>>,
-    /// Whether each node is an archiver. Nodes that were not queried are omitted.
-    pub archivers: BTreeMap<NodeName, Asked<bool>>,
     /// The usage that each node reports. Queried only for a resize to a smaller type.
     pub usage: BTreeMap<NodeName, Usage>,
     /// The gossip entries that are not members.

@@ -8,8 +8,8 @@ use super::check::Applies::{
 use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Several, Survey};
 use super::check::{Check, Theme};
 use super::{
-    account, auto_scaling, automation, cluster, data_loss, environment, estimate, instance, instance_type, mapping,
-    missing, other_name, recovery, replicas, request, reservations, scaling_down, scavenge, server,
+    account, auto_scaling, automation, backup, cluster, data_loss, environment, estimate, instance, instance_type,
+    mapping, missing, other_name, recovery, replicas, request, reservations, scaling_down, scavenge, server, upgrade,
 };
 use crate::domain::environment::{SET_THE_CLOCK, USE_THE_ACCOUNT};
 use crate::domain::inspection::IamAction;
@@ -128,17 +128,17 @@ pub const CATALOGUE: &[Check] = &[
         "command and arguments are valid",
         "the worker's [commands] section in the configuration that `plan` uses",
         "run `plan` with the worker's configuration; the worker always validates the command and its arguments"]),
-    check(Theme::Request, Code::EXPECTED_VERSION_DIFFERS, Refuse(Lasting), W, Cluster(server::expected_version_differs), [
+    check(Theme::Request, Code::EXPECTED_VERSION_DIFFERS, Refuse(Lasting), W, Cluster(upgrade::expected_version_differs), [
         "the version to install is the expected one",
         "the same version in the argument `version` and in --expect-version; otherwise an upgrade fails after its \
          first node",
         "correct one of them; if the argument is not the server's version, add \
          `--waive expectedVersionDiffers --why REASON`"]).only(Tasks),
-    check(Theme::Request, Code::LATER_VERSION_INSTALLED, Refuse(Lasting), W, Node(server::later_version_installed), [
-        "the booked version is no downgrade",
-        "no node with a later version than the one that the booking expects",
-        "book the command with the current version; to downgrade on purpose, run it without --not-before and \
-         --start-within"]).only(Tasks),
+    check(Theme::Request, Code::LATER_VERSION_INSTALLED, Refuse(Lasting), W, Node(upgrade::later_version_installed), [
+        "the version to install is no downgrade",
+        "no node with a later version than the expected one, because an older server may not open its database",
+        "correct the version; to go back after an upgrade, follow docs/how-to/undo-an-upgrade.md; if the argument is \
+         not the server's version, name that with --expect-version"]).only(Tasks),
     check(Theme::Request, Code::CLOCK_DIFFERS, Refuse(MayClear), W, Cluster(environment::clock), [
         "clock is accurate",
         "a clock within a minute of AWS's; without a window or start time, it only warns",
@@ -242,7 +242,7 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Cluster, Code::SERVER_CRASH_LOOP, Refuse(Lasting), W | G, Node(server::crash_loop), [
         "server version restarts safely",
         "a version other than 25.1.0 to 25.1.2 and 26.0.0, on which a restarted follower can keep crashing",
-        "upgrade first, with an --expect-version that names a fixed release, such as 25.1.3 or 26.0.1 \
+        "upgrade first, to a fixed release such as 25.1.3 or 26.0.1 \
          (docs/how-to/upgrade-the-server.md); or add `--waive serverCrashLoop --why REASON`"]).only(Restarts),
     check(Theme::Cluster, Code::SECONDARY_INDEXES, Warn, W | G, Node(server::secondary_indexes), [
         "no secondary indexes are rebuilt",
@@ -250,11 +250,27 @@ pub const CATALOGUE: &[Check] = &[
          does not wait for the rebuild",
         "if applications use these indexes, add `--gates eachNode` and approve each node after the previous one has \
          finished indexing; leave a quarter of the memory free for indexing"]).only(Tasks),
-    check(Theme::Cluster, Code::KONTROL_PLANE, Info, 0, Node(server::kontrol_plane), [
+    check(Theme::Cluster, Code::NO_RECENT_BACKUP, Refuse(Lasting), W, Cluster(backup::check), [
+        "recent backup",
+        "a completed snapshot of each data volume of one node, because an upgrade cannot be undone without it",
+        "back up a follower (docs/how-to/back-up.md); if you have another backup, add \
+         `--waive noRecentBackup --why REASON`"]).only(Tasks),
+    check(Theme::Cluster, Code::NO_LICENSE, Refuse(Lasting), W | G, Node(upgrade::license), [
+        "nodes are licensed for 26.2",
+        "a license with the entitlement MULTI_NODE_CLUSTER on every node",
+        "put the key into each node's configuration file, never into --argument, restart the nodes with \
+         `--strategy reboot`, and plan again; a node can take two minutes to report its license \
+         (docs/how-to/upgrade-the-server.md)"]).only(Tasks),
+    check(Theme::Cluster, Code::KONTROL_PLANE_NEEDS_GATES, Refuse(Lasting), W, Cluster(server::kontrol_plane_needs_gates), [
+        "the Kontrol Plane is checked at gates",
+        "an operator's check before each node, because a leader that nobody can reach stops all writes",
+        "add `--gates eachNode`; before each node, check the Kontrol Plane's quorum, and that every voter's \
+         replication port can be reached"]).only(Restarts),
+    check(Theme::Cluster, Code::KONTROL_PLANE, Info, G, Node(server::kontrol_plane), [
         "no Kontrol Plane",
         "a leader that the nodes elect themselves",
-        "if the Kontrol Plane is enabled (the server's option IsDataPlaneNode, off by default), add \
-         `--gates eachNode` and check its quorum before you approve each node"]),
+        "if the server's option IsDataPlaneNode is set, use `--gates eachNode`; before each node, check the Kontrol \
+         Plane's quorum, and that every voter's replication port can be reached"]).only(Restarts),
     check(Theme::Cluster, Code::SCAVENGE_RUNNING, Warn, W, Node(cluster::scavenge_running), [
         "no scavenge in progress",
         "no scavenge in progress; a restart would interrupt it, and a scavenge on another node would overlap with \

@@ -7,10 +7,11 @@ use super::cluster::verdict;
 use super::finding::Finding;
 use super::resolved::{Disruption, ResolvedSpec};
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::domain::inspection::{Ec2Answer, Unanswered, Volume};
+use crate::domain::inspection::{Asked, Ec2Answer, Unanswered, Volume};
 use crate::domain::instance::{Instance, TypeInfo};
 use crate::domain::quorum::Voters;
 use crate::domain::reason::Code;
+use crate::domain::survey_details::NodeOptions;
 use crate::domain::time::Moment;
 use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::event::operation::NodeChange;
@@ -191,6 +192,11 @@ impl CheckInput<'_> {
         self.members.iter().find(|m| &m.node == node)
     }
 
+    /// A node's options, if they were queried.
+    pub fn options(&self, node: &NodeName) -> Option<&Asked<NodeOptions>> {
+        self.observed.watch.survey_details().options.get(node)
+    }
+
     /// Whether any node will be updated.
     pub fn updates_a_node(&self) -> bool {
         self.survey.members.iter().any(|(node, member)| self.updates(node, &member.instance))
@@ -254,9 +260,14 @@ impl CheckInput<'_> {
         if self.in_grace_period() { Finding::pending(found) } else { finding(found) }
     }
 
-    /// The finding for a failed EC2 query: pending for a transient error within the survey timeout, else unknown.
+    /// Whether the error is transient, and the survey has time to repeat the query.
+    pub fn may_be_answered(&self, error: &Unanswered) -> bool {
+        error.may_pass() && self.now.since(self.since) <= SURVEY_TIMEOUT
+    }
+
+    /// The finding for a failed EC2 query.
     pub fn unanswered(&self, error: &Unanswered) -> Finding {
-        if error.may_pass() && self.now.since(self.since) <= SURVEY_TIMEOUT {
+        if self.may_be_answered(error) {
             Finding::pending(error.why.clone())
         } else {
             Finding::unknown(error.why.clone())

@@ -306,10 +306,10 @@ pub(super) fn scavenge_running(input: &CheckInput<'_>, node: &NodeInput<'_>) -> 
 }
 
 pub(super) fn in_memory_database(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    match input.observed.watch.survey_details().in_memory.get(node.name) {
+    match input.options(node.name) {
         None => Finding::NOT_APPLICABLE,
-        Some(Ok(false)) => Finding::passed("MemDb is off".into()),
-        Some(Ok(true)) => Finding::failed(format!("{} runs with MemDb, so a restart erases its database", node.name)),
+        Some(Ok(options)) if !options.is_in_memory => Finding::passed("MemDb is off".into()),
+        Some(Ok(_)) => Finding::failed(format!("{} runs with MemDb, so a restart erases its database", node.name)),
         Some(Err(why)) => Finding::unknown(why.clone()),
     }
 }

@@ -9,6 +9,7 @@ mod account;
 mod assess;
 mod auto_scaling;
 mod automation;
+mod backup;
 mod catalogue;
 mod check;
 mod cluster;
@@ -33,6 +34,7 @@ mod resolved;
 mod scaling_down;
 mod scavenge;
 mod server;
+mod upgrade;
 mod waiver;
 
 pub use crate::event::old_streams::foretold;
@@ -61,3 +63,4 @@ pub(crate) use server::types_of_the_same_size;
 pub use waiver::{Waiver, answer as answer_waiver, refusal as waiver_refusal};
 
 pub use scaling_down::may_scale_down;
+pub use upgrade::license_advice;

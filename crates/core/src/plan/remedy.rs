@@ -4,7 +4,7 @@ use super::auto_scaling::suspend_commands;
 use super::automation::{stack_advice, types_to_set};
 use super::check::{Check, CheckInput};
 use super::missing::{missing_member_remedy, one_voter_missing};
-use super::{other_name, replicas};
+use super::{backup, other_name, replicas};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::domain::membership::RESTORE_ROUTE;
@@ -27,6 +27,7 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         reason::INFRASTRUCTURE_AS_CODE => types_to_set(input).or_else(|| stack_advice(input)),
         reason::AUTO_SCALING_LAUNCH_TYPE => stack_advice(input),
         reason::AUTO_SCALING_NOT_SUSPENDED => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
+        reason::NO_RECENT_BACKUP => backup::remedy(input),
         reason::OTHER_NAME => other_name::remedy(input),
         reason::VOTERS_DIFFER => too_many_voters(input).or_else(|| one_voter_missing(input)),
         reason::MISSING_MEMBER => Some(missing_member_remedy(input, node, check.remedy)),

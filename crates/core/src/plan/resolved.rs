@@ -5,6 +5,7 @@ use super::digest;
 use super::other_name::PlannedName;
 use super::request::check_request;
 use crate::domain::auto_scaling::GroupSurvey;
+use crate::domain::cluster::ServerVersion;
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::environment::Environment;
 use crate::domain::inspection::Asked;
@@ -39,6 +40,7 @@ pub struct ResolvedSpec {
     environment: Option<Environment>,
     /// Whether the probe would make the first write to the cluster, without consent. `None` if that was not read.
     probe_needs_consent: Option<Asked<bool>>,
+    pub(super) counts_as_due: bool,
 }
 
 impl From<Spec> for ResolvedSpec {
@@ -52,6 +54,12 @@ impl ResolvedSpec {
     #[must_use]
     pub fn with_command(self, command: Result<Disruption, Reason>) -> Self {
         Self { command: Some(command), ..self }
+    }
+
+    /// Makes the checks fail that would only warn until a booking is due.
+    #[must_use]
+    pub fn counted_as_due(self) -> Self {
+        Self { counts_as_due: true, ..self }
     }
 
     /// Sets the input of the preflight checks of Auto Scaling groups.
@@ -120,6 +128,20 @@ impl ResolvedSpec {
             (Operation::Reboot | Operation::Run(_), _) => Disruption::Machine,
             (Operation::Scavenge(_), _) => Disruption::None,
         }
+    }
+
+    /// The server version that a command must leave on each node.
+    pub fn expected_version(&self) -> Option<&str> {
+        let Operation::Run(run) = self.operation() else { return None };
+        run.expected_version(matches!(self.command, Some(Ok(declared)) if declared >= Disruption::Process))
+    }
+
+    /// The version to which the nodes are restarted, if the operation names one.
+    pub fn upgrade_target(&self) -> Option<ServerVersion> {
+        if self.disruption() == Disruption::None {
+            return None;
+        }
+        ServerVersion::parse(self.expected_version()?)
     }
 
     /// Validates the request independently of the cluster's state.

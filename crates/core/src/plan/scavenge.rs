@@ -52,10 +52,10 @@ pub(super) fn archiver(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding 
         return Finding::NOT_APPLICABLE;
     }
 
-    match input.observed.watch.survey_details().archivers.get(node.name) {
+    match input.options(node.name) {
         None => Finding::NOT_APPLICABLE,
-        Some(Ok(false)) => Finding::passed("Archiver is off".into()),
-        Some(Ok(true)) => Finding::failed(format!("{} is an archiver, so deleted data stays on its disk", node.name)),
+        Some(Ok(options)) if !options.is_archiver => Finding::passed("Archiver is off".into()),
+        Some(Ok(_)) => Finding::failed(format!("{} is an archiver, so deleted data stays on its disk", node.name)),
         Some(Err(why)) => Finding::unknown(why.clone()),
     }
 }

@@ -6,13 +6,16 @@ use std::fmt;
 use super::check::{CheckInput, NodeInput};
 use super::finding::{Finding, not_reported};
 use super::scaling_down::details;
+use super::upgrade;
 use crate::domain::cluster::ServerVersion;
 use crate::domain::disk::gigabytes;
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::TypeDetails;
 use crate::domain::license::License;
-use crate::event::Operation;
+use crate::event::{Gate, Operation};
 use crate::lifecycle::observed::Survey;
+
+const USES_KONTROL_PLANE: &str = "the cluster uses the Kontrol Plane, whose quorum is not checked";
 
 /// The server version of a node, parsed and as the node reports it.
 pub(super) fn version<'a>(input: &'a CheckInput<'_>, node: &NodeInput<'_>) -> Option<(ServerVersion, &'a str)> {
@@ -85,42 +88,6 @@ pub(super) fn secondary_indexes(input: &CheckInput<'_>, node: &NodeInput<'_>) ->
     }
 }
 
-fn numbers(version: &str) -> impl Iterator<Item = u32> {
-    let release = version.trim_start_matches(['v', 'V']).split(['-', '+']).next().unwrap_or_default();
-    release.split('.').map_while(|part| part.parse().ok())
-}
-
-/// Keeps a booked upgrade from undoing a later one. Compares as many numbers as both versions have.
-pub(super) fn later_version_installed(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let Operation::Run(run) = input.spec.operation() else { return Finding::NOT_APPLICABLE };
-    let Some(expected) = &run.expect_version else { return Finding::NOT_APPLICABLE };
-    if !input.request.is_booking() {
-        return Finding::NOT_APPLICABLE;
-    }
-    let Some((_, installed)) = version(input, node) else {
-        return Finding::unknown("the server's version is not known".into());
-    };
-
-    match numbers(installed).zip(numbers(expected)).find(|(installed, expected)| installed != expected) {
-        Some((installed_number, expected_number)) if installed_number > expected_number => {
-            Finding::failed(format!("{} runs {installed}, which is later than {expected}", node.name))
-        }
-        Some(_) | None => Finding::passed(installed.to_owned()),
-    }
-}
-
-/// Compares as many numbers as both versions have. It can be waived, because the argument may name another product's
-/// version.
-pub(super) fn expected_version_differs(input: &CheckInput<'_>) -> Finding {
-    let Operation::Run(run) = input.spec.operation() else { return Finding::NOT_APPLICABLE };
-    match run.arguments.get("version").zip(run.expect_version.as_ref()) {
-        Some((given, expected)) if numbers(given).zip(numbers(expected)).any(|(a, b)| a != b) => {
-            Finding::failed(format!("the argument `version` is {given}, but the expected version is {expected}"))
-        }
-        Some(_) | None => Finding::NOT_APPLICABLE,
-    }
-}
-
 /// Judges the version that a node will start with: the one that an upgrade expects, or else its present one.
 pub(super) fn crash_loop(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     // A node that is down cannot be harmed, and a single node never follows.
@@ -128,12 +95,8 @@ pub(super) fn crash_loop(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
         return Finding::NOT_APPLICABLE;
     }
 
-    let expected = match input.spec.operation() {
-        Operation::Run(run) => run.expect_version.as_deref(),
-        Operation::Resize | Operation::Restart | Operation::Reboot | Operation::Scavenge(_) => None,
-    };
     // A release line such as 26.0 does not say whether the new release has the bug.
-    let target = expected.and_then(|text| Some((ServerVersion::parse(text)?, text)));
+    let target = input.spec.expected_version().and_then(|text| Some((ServerVersion::parse(text)?, text)));
     let target = target.filter(|(version, _)| version.is_a_release() || !version.has_crash_loop());
     let Some((version, text)) = target.or_else(|| version(input, node)) else { return Finding::NOT_APPLICABLE };
     if !version.has_crash_loop() {
@@ -144,11 +107,45 @@ pub(super) fn crash_loop(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
     if input.is_rollback() { Finding::warned(found) } else { Finding::failed(found) }
 }
 
+fn uses_kontrol_plane(input: &CheckInput<'_>) -> bool {
+    input
+        .survey
+        .members
+        .keys()
+        .any(|node| matches!(input.options(node), Some(Ok(options)) if options.is_data_plane_node))
+}
+
+fn has_a_gate_for_each_node(input: &CheckInput<'_>) -> bool {
+    input.request.gates.iter().flatten().any(|gate| *gate == Gate::EachNode)
+}
+
+/// Tells the operator what to check at each gate, or that gates may be needed.
 pub(super) fn kontrol_plane(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    match version(input, node) {
-        Some((version, text)) if version.supports_kontrol_plane() => {
+    let Some((version, text)) = version(input, node) else { return Finding::NOT_APPLICABLE };
+    match input.options(node.name) {
+        Some(Ok(options)) if options.is_data_plane_node && has_a_gate_for_each_node(input) => {
+            Finding::failed(USES_KONTROL_PLANE.into())
+        }
+        Some(Err(_)) | None if version.supports_kontrol_plane() => {
             Finding::unknown(format!("server {text} may use the Kontrol Plane, whose quorum is not checked"))
         }
         Some(_) | None => Finding::NOT_APPLICABLE,
+    }
+}
+
+/// The Kontrol Plane can reappoint a leader that nobody reaches, so a resignation can stop all writes.
+pub(super) fn kontrol_plane_needs_gates(input: &CheckInput<'_>) -> Finding {
+    if !uses_kontrol_plane(input) || !input.updates_a_node() {
+        return Finding::NOT_APPLICABLE;
+    }
+    if has_a_gate_for_each_node(input) {
+        return Finding::passed("each node has a gate".into());
+    }
+
+    let restarted = input.survey.members.iter().filter(|(node, member)| input.updates(node, &member.instance)).count();
+    if restarted == 1 || input.is_rollback() || upgrade::is_under_way(input) {
+        Finding::warned(USES_KONTROL_PLANE.into())
+    } else {
+        Finding::failed(USES_KONTROL_PLANE.into())
     }
 }

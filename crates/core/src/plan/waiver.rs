@@ -31,6 +31,12 @@ impl Waiver {
         })
     }
 
+    /// The command that gives a new request the same waiver.
+    pub fn repeated(&self) -> CheckWaived {
+        let Self { check, node, until, by, why, revision: _ } = self.clone();
+        CheckWaived { answers: Revision(0), check: Some(check), node, until, by, why }
+    }
+
     /// Whether the waiver applies to this finding and has not expired.
     pub(crate) fn covers(&self, check: &str, node: Option<&NodeName>, wall: jiff::Timestamp) -> bool {
         let covers_check = self.check == check || (self.check == AUTO_SCALING_GROUP && check == AUTO_SCALING_VOLUME);

@@ -12,6 +12,7 @@ use crate::domain::ids::Address;
 use crate::domain::license::License;
 use crate::domain::membership::Gossip;
 use crate::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
+use crate::domain::survey_details::NodeOptions;
 use crate::domain::usage::Usage;
 
 /// The error of a failed call to a node.
@@ -72,14 +73,9 @@ pub trait ClusterAdmin: Send + Sync {
     /// The configured number of voters (`ClusterSize`) from `GET /info/options`, or `None` if the node does not report
     /// it.
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError>;
-    /// Whether the node keeps its database only in memory (`MemDb` in `GET /info/options`). The default implementation
-    /// returns `None`, which omits the preflight check. Needs credentials on a secure cluster.
-    async fn is_in_memory(&self, _node: &Address) -> Result<Option<bool>, NodeError> {
-        Ok(None)
-    }
-    /// Whether the node is an archiver (`Archiver` in `GET /info/options`). The default implementation returns `None`,
-    /// which omits the preflight check. Needs credentials on a secure cluster.
-    async fn is_archiver(&self, _node: &Address) -> Result<Option<bool>, NodeError> {
+    /// `GET /info/options`. The default implementation returns `None`, which omits the preflight checks. Needs
+    /// credentials on a secure cluster.
+    async fn options(&self, _node: &Address) -> Result<Option<NodeOptions>, NodeError> {
         Ok(None)
     }
     /// `GET /stats/replication`: non-empty on the leader only. Needs credentials on a secure cluster.

@@ -13,7 +13,7 @@ use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 pub use crate::domain::ec2::CallClass;
 use crate::domain::environment::{AwsAccount, CredentialsState};
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
-use crate::domain::inspection::{Inspection, Unanswered};
+use crate::domain::inspection::{Inspection, Snapshot, Unanswered};
 use crate::domain::instance::{Instance, TypeInfo};
 
 /// An EC2 call that did not succeed.
@@ -182,5 +182,10 @@ pub trait Fleet: Send + Sync {
     /// Lists the EBS volumes that are attached to these instances. `ids` is never empty.
     async fn attached_volumes(&self, _ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
         Err(FleetError::unsupported("DescribeVolumes"))
+    }
+
+    /// Lists the account's snapshots of these volumes. `volumes` is never empty.
+    async fn snapshots(&self, _volumes: &[String]) -> Result<Vec<Snapshot>, FleetError> {
+        Err(FleetError::unsupported("DescribeSnapshots"))
     }
 }

@@ -18,12 +18,13 @@ use crate::domain::disk::Disk;
 use crate::domain::environment::{AwsAccount, CredentialsState};
 use crate::domain::gossip_calls::GossipCalls;
 use crate::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
-use crate::domain::inspection::Inspection;
+use crate::domain::inspection::{Inspection, Snapshot};
 use crate::domain::instance::{Instance, TypeInfo};
 use crate::domain::license::License;
 use crate::domain::membership::Gossip;
 use crate::domain::origin::Origin;
 use crate::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
+use crate::domain::survey_details::NodeOptions;
 use crate::domain::usage::Usage;
 
 /// What a call does.
@@ -180,8 +181,7 @@ wrapper! {
     async fn has_users(n: &Address) -> Node<bool> = Node(&n.host);
     async fn live(n: &Address) -> Node<bool> = Node(&n.host);
     async fn cluster_size(n: &Address) -> Node<Option<u32>> = Node(&n.host);
-    async fn is_in_memory(n: &Address) -> Node<Option<bool>> = Node(&n.host);
-    async fn is_archiver(n: &Address) -> Node<Option<bool>> = Node(&n.host);
+    async fn options(n: &Address) -> Node<Option<NodeOptions>> = Node(&n.host);
     async fn replication(n: &Address) -> Node<Vec<ReplicaSubscription>> = Node(&n.host);
     async fn scavenge(n: &Address) -> Node<Option<String>> = Node(&n.host);
     async fn start_scavenge(n: &Address, how: &Scavenge, sync_only: bool) -> Node<String> = NodeChange(&n.host);
@@ -235,4 +235,5 @@ wrapper! {
     async fn target_states(balancer: &LoadBalancer) -> Ec2<TargetStates> = Ec2("");
     async fn status_checks(ids: &[InstanceId]) -> Ec2<StatusByInstance> = Ec2("");
     async fn attached_volumes(ids: &[InstanceId]) -> Ec2<Vec<AttachedVolume>> = Ec2("");
+    async fn snapshots(volumes: &[String]) -> Ec2<Vec<Snapshot>> = Ec2("");
 }

@@ -15,6 +15,7 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::license::License;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
+use esdb_rollout_core::domain::survey_details::NodeOptions;
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
@@ -82,17 +83,15 @@ impl ClusterAdmin for SimPorts {
         .await
     }
 
-    async fn is_in_memory(&self, node: &Address) -> Result<Option<bool>, NodeError> {
+    async fn options(&self, node: &Address) -> Result<Option<NodeOptions>, NodeError> {
         let n = self.index(node, "GET /info/options")?;
         // This call draws no random latency, because doing so would change the history that each seed produces.
         self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
-        Ok(Some(self.world.with(|w| w.is_in_memory(n))))
-    }
-
-    async fn is_archiver(&self, node: &Address) -> Result<Option<bool>, NodeError> {
-        let n = self.index(node, "GET /info/options")?;
-        self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
-        Ok(Some(self.world.with(|w| w.is_archiver(n))))
+        Ok(Some(self.world.with(|w| NodeOptions {
+            is_in_memory: w.is_in_memory(n),
+            is_archiver: w.is_archiver(n),
+            is_data_plane_node: w.is_data_plane_node(n),
+        })))
     }
 
     async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {

@@ -14,7 +14,9 @@ use esdb_rollout_core::domain::auto_scaling::{
 };
 use esdb_rollout_core::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType, UpdateId};
-use esdb_rollout_core::domain::inspection::{Attributes, Ec2Answer, IamAction, Inspection, Right, Unanswered};
+use esdb_rollout_core::domain::inspection::{
+    Attributes, Ec2Answer, IamAction, Inspection, Right, Snapshot, Unanswered,
+};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, TypeInfo, is_fence_of};
 use esdb_rollout_core::ports::{Done, Fleet, FleetError, Wanted};
 
@@ -150,6 +152,7 @@ impl Fleet for SimPorts {
             events: Some(events.map(|(events, _)| events.into_iter().collect()).map_err(Unanswered::from)),
             volumes: Some(volumes.map(|(volumes, _)| volumes).map_err(Unanswered::from)),
             rights,
+            backups: None,
         }
     }
 
@@ -256,5 +259,9 @@ impl Fleet for SimPorts {
 
     async fn attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
         Ok(self.ec2("DescribeVolumes", |w| w.attached_volumes(ids)).await?.0)
+    }
+
+    async fn snapshots(&self, volumes: &[String]) -> Result<Vec<Snapshot>, FleetError> {
+        Ok(self.ec2("DescribeSnapshots", |w| w.snapshots(volumes)).await?.0)
     }
 }

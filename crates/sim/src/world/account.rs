@@ -2,9 +2,9 @@
 
 use super::facts::Facts;
 use super::state::World;
-use crate::model::{Ec2Fault, fault};
+use crate::model::{Ec2Fault, NodeIx, fault};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
-use esdb_rollout_core::domain::inspection::{ScheduledEvent, Volume};
+use esdb_rollout_core::domain::inspection::{ScheduledEvent, Snapshot, Volume};
 
 impl World {
     /// Returns the attributes and permissions that EC2 and the nodes report.
@@ -80,6 +80,20 @@ impl World {
             .into_iter()
             .map(|n| (self.nodes[n].machine.id.clone(), self.facts.instances[n].events.clone()))
             .collect())
+    }
+
+    /// Takes a completed snapshot of each volume of a node.
+    pub fn back_up(&mut self, n: NodeIx, started_at: jiff::Timestamp) {
+        for volume in &self.facts.instances[n].volumes {
+            self.facts.snapshots.push(Snapshot { volume: volume.id.clone(), started_at, is_completed: true });
+        }
+    }
+
+    /// `DescribeSnapshots`: the snapshots of these volumes.
+    pub fn snapshots(&mut self, volumes: &[String]) -> Result<Vec<Snapshot>, Ec2Fault> {
+        self.throttle()?;
+        self.authorize("DescribeSnapshots")?;
+        Ok(self.facts.snapshots.iter().filter(|snapshot| volumes.contains(&snapshot.volume)).cloned().collect())
     }
 
     /// `DescribeVolumes`: the volumes of these instances.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::types::instance_id;
 use crate::model::{NodeIx, WorldConfig};
 use esdb_rollout_core::domain::ids::InstanceId;
-use esdb_rollout_core::domain::inspection::{ScheduledEvent, Volume};
+use esdb_rollout_core::domain::inspection::{ScheduledEvent, Snapshot, Volume};
 use esdb_rollout_core::domain::instance::{InstanceDetails, TypeDetails, UEFI_PREFERRED};
 
 /// The attributes of one instance.
@@ -49,6 +49,9 @@ pub struct Facts {
     pub denied_types: BTreeSet<String>,
     /// The id of the running scavenge, by node.
     pub scavenges: BTreeMap<NodeIx, String>,
+    pub snapshots: Vec<Snapshot>,
+    /// Whether the nodes from 26.2 on report `IsDataPlaneNode`. Their elections do not change.
+    pub uses_kontrol_plane: bool,
 }
 
 impl Facts {
@@ -85,6 +88,8 @@ impl Facts {
             denied_instances: BTreeSet::new(),
             denied_types: BTreeSet::new(),
             scavenges: BTreeMap::new(),
+            snapshots: Vec::new(),
+            uses_kontrol_plane: false,
         }
     }
 

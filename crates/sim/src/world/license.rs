@@ -28,6 +28,10 @@ impl World {
         node.process.as_ref().map_or(&node.installed, |process| &process.version)
     }
 
+    pub fn is_data_plane_node(&self, n: NodeIx) -> bool {
+        self.facts.uses_kontrol_plane && is_at_least(self.server_version(n), 26, 2)
+    }
+
     /// Gives every node a license key that is valid on machines with up to `max_vcpus`.
     pub fn install_license(&mut self, max_vcpus: u32) {
         for node in &mut self.nodes {

@@ -16,7 +16,7 @@ use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::time::Moment;
 use crate::domain::watch::{Answer, ClusterWatch};
 use crate::event::{PlannedMember, UpdatePlanned, UpdateRequested};
-use crate::inspect::query_license;
+use crate::inspect::{query_backups, query_license};
 use crate::lifecycle::action::Call;
 use crate::lifecycle::limits::{SURVEY_TIMEOUT, UNSEEN_AFTER};
 use crate::lifecycle::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
@@ -486,7 +486,12 @@ impl Observations {
             }
         }
 
-        let SurveyOutcome { mut survey, stale_entries, absences } = survey_for(handle, neighbours, request).await;
+        let SurveyOutcome { mut survey, gossip } = survey_for(handle, neighbours, request).await;
+        if let Some(target) = spec.upgrade_target()
+            && gossip.versions.iter().any(|version| !target.shares_its_line_with(version.as_deref()))
+        {
+            survey.inspection.backups = Some(query_backups(&*handle.fleet, &survey).await);
+        }
         let mut details = match request {
             Some(request) => {
                 let with_resolved_spec = SurveyRequest { spec: spec.spec(), ..request };
@@ -505,8 +510,8 @@ impl Observations {
             details = Some(self.watch.survey_details().clone());
         }
         if let Some(mut details) = details {
-            details.stale_entries = stale_entries;
-            details.absences = absences;
+            details.stale_entries = gossip.stale_entries;
+            details.absences = gossip.absences;
             self.watch.set_survey_details(details);
         }
 

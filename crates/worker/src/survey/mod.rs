@@ -45,8 +45,8 @@ pub async fn survey_members(cluster: &ClusterHandle, neighbours: &Neighbours) ->
 
 /// Like [`survey_members`], and also returns the gossip entries that are not members.
 pub async fn survey_with_stale_entries(cluster: &ClusterHandle, neighbours: &Neighbours) -> (Survey, Vec<StaleEntry>) {
-    let SurveyOutcome { survey, stale_entries, .. } = survey_for(cluster, neighbours, None).await;
-    (survey, stale_entries)
+    let SurveyOutcome { survey, gossip } = survey_for(cluster, neighbours, None).await;
+    (survey, gossip.stale_entries)
 }
 
 /// Surveys only the instances at these addresses. Unlike a whole survey, it continues past a node that cannot be read.
@@ -81,15 +81,17 @@ pub(super) struct SurveyRequest<'a> {
 /// The result of [`survey_for`]. If the members are not known, only `survey` is filled in, and has the reason.
 pub(super) struct SurveyOutcome {
     pub survey: Survey,
+    pub gossip: GossipFindings,
+}
+
+/// What gossip shows besides the members.
+#[derive(Default)]
+pub(super) struct GossipFindings {
     /// The gossip entries that are not members.
     pub stale_entries: Vec<StaleEntry>,
     pub absences: Absences,
-}
-
-/// What [`find_members`] finds besides the members.
-struct StaleAndAbsent {
-    stale_entries: Vec<StaleEntry>,
-    absences: Absences,
+    /// The server version of each member.
+    pub versions: Vec<Option<String>>,
 }
 
 /// Like [`survey_with_stale_entries`], and also collects the inputs of the request's preflight checks.
@@ -99,15 +101,13 @@ pub(super) async fn survey_for(
     for_request: Option<SurveyRequest<'_>>,
 ) -> SurveyOutcome {
     let mut survey = empty_survey(cluster, BTreeMap::new());
-    let Some(StaleAndAbsent { stale_entries, absences }) =
-        find_members(cluster, neighbours, for_request, &mut survey).await
-    else {
-        return SurveyOutcome { survey, stale_entries: Vec::new(), absences: Absences::default() };
+    let Some(gossip) = find_members(cluster, neighbours, for_request, &mut survey).await else {
+        return SurveyOutcome { survey, gossip: GossipFindings::default() };
     };
     if let Some(for_request) = for_request {
         query_preflight_inputs(cluster, for_request, &mut survey).await;
     }
-    SurveyOutcome { survey, stale_entries, absences }
+    SurveyOutcome { survey, gossip }
 }
 
 /// Queries EC2 and, at the same time, the nodes and the cluster's history.
@@ -172,7 +172,7 @@ async fn find_members(
     neighbours: &Neighbours,
     for_request: Option<SurveyRequest<'_>>,
     survey: &mut Survey,
-) -> Option<StaleAndAbsent> {
+) -> Option<GossipFindings> {
     let Discovered { membership, mut unresponsive, former_voters: mut stale } = discover(cluster, survey).await?;
     let earlier = earlier_plans(for_request, survey).await?;
 
@@ -228,7 +228,8 @@ async fn find_members(
     survey.absent = absences.missing.iter().map(|node| node.found.clone()).collect();
 
     stale.extend(unmatched_seeds(cluster, &membership, &survey.members).await);
-    Some(StaleAndAbsent { stale_entries: stale, absences })
+    let versions = membership.members().map(|member| member.version.clone()).collect();
+    Some(GossipFindings { stale_entries: stale, absences, versions })
 }
 
 /// The host names of the members that cannot be queried, because they do not resolve on this machine.

@@ -212,6 +212,10 @@ pub enum Bug {
     RecreatesWithoutALock,
     /// Finds no member in the plan of another name.
     OverlooksAnotherName,
+    /// Finds a snapshot of every volume.
+    InventsABackup,
+    /// Reads an unexpected server version as an expected one.
+    OverlooksAnUpgrade,
     /// Admits a booking before its start time.
     AdmitsABookingEarly,
     /// Continues at the end of the index after the checkpoint is deleted.
@@ -337,6 +341,8 @@ impl Bug {
         (Bug::OverlooksTheRestriction, "access"),
         (Bug::RecreatesWithoutALock, "access"),
         (Bug::OverlooksAnotherName, "name"),
+        (Bug::InventsABackup, "upgrade"),
+        (Bug::OverlooksAnUpgrade, "upgrade"),
         (Bug::AdmitsABookingEarly, "booked"),
         (Bug::ForgetsTheWaitingRequests, "served"),
         (Bug::RunsARepeatedBooking, "booked once"),

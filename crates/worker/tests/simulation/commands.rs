@@ -185,6 +185,9 @@ impl FaultyPorts {
             }
             if script.restarts_service {
                 shared.observe(|checker, world| {
+                    if let Some(version) = script.installs {
+                        world.install(n, version);
+                    }
                     world.kill(n);
                     if script.formats == Some(n) && is_faulty {
                         checker.format_volume(world, n);

@@ -40,6 +40,7 @@ mod runs;
 mod scavenges;
 mod stream;
 mod undo;
+mod upgrades;
 mod verdicts;
 mod waiting;
 mod workers;
@@ -122,6 +123,7 @@ pub struct Checker {
     pub access: access::AccessTruth,
     /// The instance and the host of each member in the plan of another name.
     pub planned_by_another_name: Vec<(String, String)>,
+    versions: upgrades::Versions,
     /// Whether EC2 omits terminated instances.
     pub forgets_terminated: bool,
     /// For how long a stop hangs, by node.
@@ -256,6 +258,7 @@ impl Checker {
             is_own_store: false,
             access: Default::default(),
             planned_by_another_name: Vec::new(),
+            versions: upgrades::Versions::default(),
             forgets_terminated: false,
             stop_hangs: world.config().faults.iter().filter_map(stop_hang).collect(),
             last_undo_sent: None,

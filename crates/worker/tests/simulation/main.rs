@@ -42,4 +42,5 @@ mod sleeps;
 mod status;
 mod sweep;
 mod undo;
+mod upgrades;
 mod workloads;

@@ -58,6 +58,8 @@ pub struct Script {
     pub formats: Option<usize>,
     /// A rerun finds its work done, restarts nothing, and signals that.
     pub skips_reruns: bool,
+    /// The server version that it installs before it restarts the service.
+    pub installs: Option<&'static str>,
 }
 
 impl Script {
@@ -76,6 +78,7 @@ impl Script {
         replaces: None,
         formats: None,
         skips_reruns: false,
+        installs: None,
     };
 
     /// Restarts the service, schedules a reboot, and returns.
@@ -208,6 +211,7 @@ fn script(r: &mut Random) -> Script {
         replaces: None,
         formats: None,
         skips_reruns: false,
+        installs: None,
         refused: match r.below(10) {
             0 | 1 => Refused::Reruns,
             2 => Refused::Percent(30),

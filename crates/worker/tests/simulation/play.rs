@@ -1329,6 +1329,7 @@ impl WorkerSetup {
 fn create_cluster(scenario: &Scenario) -> SimWorld {
     let cluster = SimWorld::new(World::shaped(scenario.world.clone(), scenario.shape.clone()));
     cluster.with(|w| w.has_run_for(scenario.ran_before));
+    cluster.with(|w| scenario.preparation.create(w));
 
     if let Some(limit) = scenario.licensed_vcpus {
         cluster.with(|w| w.install_license(limit));

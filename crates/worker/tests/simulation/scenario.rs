@@ -372,6 +372,7 @@ pub struct Scenario {
     pub scavenges: ScavengeHistory,
     /// The most vCPUs that the nodes' license allows, or `None` if they have no license.
     pub licensed_vcpus: Option<u32>,
+    pub preparation: crate::upgrades::Preparation,
     pub license_server: LicenseServer,
     /// The vCPUs that the leader needs, if a type may be too small.
     pub leader_load: Option<f64>,
@@ -463,6 +464,7 @@ impl Scenario {
             other_name: None,
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
+            preparation: crate::upgrades::Preparation::default(),
             license_server: LicenseServer::Reachable,
             leader_load: None,
             probe_blocked_for: Duration::ZERO,
@@ -563,6 +565,7 @@ impl Scenario {
         crate::losses::draw_formatting(&mut s);
         crate::losses::draw_deletion(&mut s);
         crate::deleted_resize::draw(&mut s);
+        crate::upgrades::draw(&mut s);
         s
     }
 

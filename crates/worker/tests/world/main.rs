@@ -35,6 +35,7 @@ mod plan;
 mod recovery_start;
 mod result_check;
 mod scheduled_events;
+mod server_upgrades;
 mod servers;
 mod shapes;
 mod store_restore;

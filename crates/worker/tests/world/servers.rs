@@ -98,7 +98,7 @@ async fn plan_warns_only_if_a_licensed_machine_changes_its_vcpus_or_memory() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
+async fn plan_reports_rebuilt_secondary_indexes() {
     // The running version, the command's `version` argument, its expected version, and whether indexes are rebuilt.
     for (version, argument, expected_version, rebuilds) in [
         ("24.10.14", Some("26.0.3"), None, true),
@@ -120,7 +120,6 @@ async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
 
         let assessment = assess(&cluster(version, None), Operation::Run(run), &restart()).await;
         assert_eq!(!findings(&assessment, "secondaryIndexes").is_empty(), rebuilds, "{version} to {argument:?}");
-        assert_eq!(!findings(&assessment, "kontrolPlane").is_empty(), version == "26.2.3", "{version}");
     }
 }
 
@@ -140,19 +139,6 @@ async fn plan_refuses_if_the_version_to_install_is_not_the_expected_one() {
 
         let assessment = assess(&cluster("24.10.1", None), Operation::Run(run), &restart()).await;
         assert_eq!(assessment.reasons.iter().any(|r| r.code == "expectedVersionDiffers"), differs, "{argument}");
-    }
-}
-
-#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_booked_command_is_refused_if_a_node_has_a_later_version() {
-    for (expected, is_booked, is_refused) in
-        [("24.10.9", true, true), ("24.10.9", false, false), ("24.10", true, false), ("26.0.3", true, false)]
-    {
-        let run = Run { expect_version: Some(expected.into()), ..Run::of("upgrade") };
-        let request = UpdateRequested { not_before: is_booked.then_some(jiff::Timestamp::UNIX_EPOCH), ..restart() };
-
-        let assessment = assess(&cluster("24.10.14", None), Operation::Run(run), &request).await;
-        assert_eq!(assessment.reasons.iter().any(|r| r.code == "laterVersionInstalled"), is_refused, "{expected}");
     }
 }
 

@@ -49,7 +49,7 @@ impl Apply<'_> {
         let end = notice::estimated_end(request, node_seconds.into_iter(), clock.wall());
         if let Some(expiry) = expiry
             && !spec.operation.leaves_the_node_serving()
-            && let Some(warning) = notice::credentials_warning(expiry, end, clock.wall())
+            && let Some(warning) = notice::credentials_warning(expiry, end, clock)
         {
             note(&warning);
         }

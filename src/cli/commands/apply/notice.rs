@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 
 use crate::event::window::{date, is_open, next_opening};
 use crate::event::{Operation, UpdateRequested};
 use crate::plan::expected_node_seconds;
+use crate::ports::Clock;
 use crate::views::plan::labelled;
 use crate::views::screen::Form;
 
@@ -82,8 +82,8 @@ fn estimated_start(request: &UpdateRequested, now: Timestamp) -> Timestamp {
 }
 
 /// Returns a warning if the credentials may expire before `end`.
-pub(super) fn credentials_warning(expiry: Expiry, end: Timestamp, now: Timestamp) -> Option<String> {
-    let time = |at: Timestamp| date(&at.to_zoned_datetime(TimeZone::UTC), now);
+pub(super) fn credentials_warning(expiry: Expiry, end: Timestamp, clock: &dyn Clock) -> Option<String> {
+    let time = |at: Timestamp| date(&at.to_zoned_datetime(clock.zone()), clock.wall());
     let expires = match expiry.0 {
         Some(at) if at > end => return None,
         Some(at) => format!("expire at {}", time(at)),

@@ -2,9 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
-
 use crate::app::failure::Failure;
 use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::failure::ignore_broken_pipe;
@@ -15,7 +12,7 @@ use crate::cli::queries::heard::reader;
 use crate::cli::queries::other_names;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::window::date;
-use crate::ports::EventLog;
+use crate::ports::{Clock, EventLog};
 use crate::store::tracked::{Tracked, concurrently};
 use crate::update::History;
 use crate::views::plain;
@@ -46,9 +43,9 @@ impl ClusterRow<'_> {
         matches!(self.update, Ok(None | Some(ShownUpdate { has_a_plan: false, .. })))
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<Text> {
+    fn cells(&self, clock: &dyn Clock) -> Vec<Text> {
         let freeze = match &self.freeze {
-            Ok(Some(freeze)) => format!("until {}", date(&freeze.until.to_zoned_datetime(TimeZone::UTC), now)),
+            Ok(Some(freeze)) => format!("until {}", date(&freeze.until.to_zoned_datetime(clock.zone()), clock.wall())),
             Ok(None) => "no".to_owned(),
             Err(_) => UNKNOWN.to_owned(),
         };
@@ -88,7 +85,7 @@ pub(crate) async fn show(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result
     let reads = names.iter().map(|name| read(name, unassigned.as_deref().map_err(Failure::to_string), polls, log));
     let rows = concurrently(reads.collect()).await;
 
-    let cells = rows.iter().map(|row| row.cells(polls.clock.wall()));
+    let cells = rows.iter().map(|row| row.cells(polls.clock));
     ignore_broken_pipe(print_screen(&Screen::of_table(&["CLUSTER", "NODES", "FROZEN", "UPDATE"], cells)))?;
 
     unassigned?;

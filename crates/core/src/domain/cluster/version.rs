@@ -10,7 +10,7 @@ pub struct ServerVersion {
 }
 
 /// The release lines against which this program has been run.
-const TESTED_LINES: [(u32, u32); 3] = [(23, 10), (24, 10), (26, 0)];
+const TESTED_LINES: [(u32, u32); 4] = [(23, 10), (24, 10), (26, 0), (26, 1)];
 
 impl ServerVersion {
     /// Parses a version such as `26.0.3`, or a release line such as `26.0`.
@@ -19,6 +19,23 @@ impl ServerVersion {
         let major = numbers.next()?;
         let minor = numbers.next()?;
         Some(Self { line: (major, minor), patch: numbers.next() })
+    }
+
+    /// Whether `text` has exactly three numbers, from 23.10 on.
+    pub(crate) fn is_supported_release(text: &str) -> bool {
+        let numbers: Result<Vec<u32>, _> = text.split('.').map(str::parse).collect();
+        matches!(numbers.as_deref(), Ok(&[major, minor, _]) if (major, minor) >= (23, 10))
+    }
+
+    /// Whether a server that reports `version` runs the `expected` release, or a release of that line.
+    pub(crate) fn satisfies(version: &str, expected: &str) -> bool {
+        let mut parts = version.split(['.', '-']);
+        expected.split('.').all(|part| parts.next() == Some(part))
+    }
+
+    /// Whether a server that reports `version` belongs to this release line. One before 23.10 reports none.
+    pub fn shares_its_line_with(self, version: Option<&str>) -> bool {
+        version.and_then(Self::parse).is_some_and(|other| other.line == self.line)
     }
 
     /// Whether this program has updated real servers of this release line.
@@ -49,6 +66,11 @@ impl ServerVersion {
     /// Whether the server can have a license key.
     pub(crate) fn supports_licenses(self) -> bool {
         self.line >= (24, 10)
+    }
+
+    /// Whether the server shuts down without a license, if its cluster has several voters.
+    pub(crate) fn needs_a_license(self) -> bool {
+        self.line >= (26, 2)
     }
 
     /// Whether the server can leave leader elections to the Kontrol Plane.

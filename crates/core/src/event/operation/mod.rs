@@ -92,11 +92,6 @@ impl Operation {
         matches!(self, Self::Resize)
     }
 
-    /// Whether a node may rejoin with a newer server version without pausing the update.
-    pub(crate) fn may_upgrade_the_server(&self) -> bool {
-        matches!(self, Self::Restart | Self::Reboot | Self::Run(_))
-    }
-
     /// Whether the operation may put a node's database on another disk on purpose.
     pub(crate) fn may_move_the_database(&self) -> bool {
         matches!(self, Self::Run(_))

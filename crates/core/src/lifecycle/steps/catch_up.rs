@@ -255,7 +255,7 @@ impl NodeContext<'_> {
         let remedy = "check the node's log, its disk and its connection to the leader; the node is left running";
         if self.stalled(why) {
             let mut found = format!("{node} {why}, and has made no progress for {}", lasting(CATCH_UP_STALL));
-            if self.is_denied_by_peers {
+            if self.added.is_denied_by_peers {
                 found += &format!("; {DENIED_BY_PEERS}");
             }
             return Some(CatchUpProblem { code: Code::CATCH_UP_STALLED, found, remedy });
@@ -301,7 +301,7 @@ impl NodeContext<'_> {
             Measurement::BytesBehind.of(bytes as f64),
         ];
         let detail = format!("{} {why}", self.current.node);
-        if !self.is_denied_by_peers {
+        if !self.added.is_denied_by_peers {
             return self.wait(Code::CATCHING_UP, detail, numbers);
         }
 

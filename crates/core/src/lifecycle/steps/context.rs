@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use super::parking::parked;
-use super::{Proposal, Restarts, Waiting, waiting_for};
+use super::{AddedFacts, Proposal, Waiting, waiting_for};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ec2::{in_its_words, readable_message};
 use crate::domain::ids::{InstanceId, InstanceType, NodeName};
@@ -105,14 +105,7 @@ impl<'a> UpdateContext<'a> {
 pub(super) struct NodeContext<'a> {
     pub current: &'a NodeUpdate,
     pub update: UpdateContext<'a>,
-    pub restarts: Restarts,
-    /// Why the node must not resign again, if its resignations have restarted other voters.
-    pub no_failover: Option<&'a str>,
-    /// The command that may have run on the node.
-    pub started_command: Option<&'a str>,
-    pub nodes_use_tls: bool,
-    /// Whether the node's metrics show that all its calls to its peers fail.
-    pub is_denied_by_peers: bool,
+    pub added: AddedFacts<'a>,
 }
 
 impl<'a> Deref for NodeContext<'a> {

@@ -78,8 +78,9 @@ impl<'a> UpdateContext<'a> {
             (reason::SERVER_VERSION, _) => {
                 let had = member.and_then(|member| member.version.as_deref()).unwrap_or("an older version");
                 return format!(
-                    "{node} rejoined with server version {found} instead of {had}; to keep {found}, install it on the \
-                     other nodes and resume; otherwise reinstall {had} on {node} first"
+                    "{node} rejoined with server version {found} instead of {had}; to keep {found}, take a backup, \
+                     resume, and make sure that the other nodes get it too; to return to {had}, cancel, and follow \
+                     docs/how-to/undo-an-upgrade.md"
                 );
             }
             _ => String::new(),

@@ -132,7 +132,7 @@ impl NodeContext<'_> {
 
     /// The failure code and remedy if the cluster cannot fail over. They do not wait for the voter that has restarted.
     pub(super) fn failover_failure(&self) -> Option<Failure> {
-        let why = self.no_failover?;
+        let why = self.added.no_failover?;
         Some(Failure { code: Code::LEADER_DOES_NOT_RESIGN, remedy: format!("{why}, then {}", self.try_again()) })
     }
 

@@ -143,7 +143,6 @@ fn next_step(
     observed: &Observed<'_>,
     now: Moment,
 ) -> Proposal {
-    let AddedFacts { refusal, restarts, no_failover, started_command, nodes_use_tls, is_denied_by_peers, .. } = added;
     let Some(holder) = &state.holder else {
         return wait(state, Code::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
     };
@@ -151,13 +150,12 @@ fn next_step(
         return Proposal::Done(Verdict::HeldByAnother);
     }
 
-    let update = UpdateContext::of(state, spec.spec(), refusal, observed, now);
+    let update = UpdateContext::of(state, spec.spec(), added.refusal, observed, now);
     let mut next_for_node = None;
     if let Some(current) = &state.current
         && let Some(update) = update
     {
-        let node =
-            NodeContext { current, update, restarts, no_failover, started_command, nodes_use_tls, is_denied_by_peers };
+        let node = NodeContext { current, update, added };
         let next = node.propose();
         // Recovering a node comes before acknowledging commands: the event store may refuse the append or be
         // unavailable, and the commands are already in effect.

@@ -303,7 +303,12 @@ impl NodeContext<'_> {
             return None;
         }
 
-        let is_intended_upgrade = self.operation.may_upgrade_the_server() && running.map(release) > before.map(release);
+        let may_upgrade = match self.operation {
+            Operation::Restart | Operation::Reboot => true,
+            Operation::Run(_) => self.added.expected_version.is_some(),
+            Operation::Resize | Operation::Scavenge(_) => false,
+        };
+        let is_intended_upgrade = may_upgrade && running.map(release) > before.map(release);
         let is_expected = self.current.rolling_back || is_intended_upgrade || self.another_node_runs(running);
         let what = if is_expected { Code::SERVER_UPGRADED } else { Code::SERVER_VERSION };
 
@@ -311,9 +316,12 @@ impl NodeContext<'_> {
         Some(self.unexpected_state(what, in_words(running), &in_words(before), safety::evidence(&self.cluster)))
     }
 
+    /// For a command, only a node that got this version during the update counts. The operator has then resumed it.
     fn another_node_runs(&self, version: Option<&str>) -> bool {
+        let is_command = matches!(self.operation, Operation::Run(_));
         let others = self.cluster.plan.members.iter().filter(|member| member.node != self.current.node);
         others
+            .filter(|member| !is_command || !is_same_release(member.version.as_deref(), version))
             .filter_map(|member| self.observed.watch.node(&member.node)?.last_own())
             .any(|other| is_same_release(other.version.as_deref(), version))
     }

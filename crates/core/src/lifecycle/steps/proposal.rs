@@ -17,6 +17,10 @@ pub struct AddedFacts<'a> {
     pub due_canary: Option<&'a NodeName>,
     /// The command that may have run on the current node.
     pub started_command: Option<&'a str>,
+    /// The last line of that command's output.
+    pub last_output: Option<&'a str>,
+    /// The server version that the command must leave on the current node.
+    pub expected_version: Option<&'a str>,
     /// Whether the nodes are reached over HTTPS.
     pub nodes_use_tls: bool,
     /// Whether the current node's metrics show that all its calls to its peers fail.

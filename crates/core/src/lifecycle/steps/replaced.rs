@@ -72,7 +72,7 @@ impl UpdateContext<'_> {
 impl NodeContext<'_> {
     /// The remedy for a terminated instance, at whose address nothing serves.
     pub(super) fn terminated_instance_remedy(&self) -> String {
-        let Some(command) = self.started_command else {
+        let Some(command) = self.added.started_command else {
             return "the instance was terminated outside this update; replace this node before you stop any other, then \
                     start a new update"
                 .to_owned();
@@ -93,7 +93,7 @@ impl NodeContext<'_> {
             return None;
         }
 
-        let found = match self.started_command {
+        let found = match self.added.started_command {
             Some(command) => format!(
                 "{} was terminated during {}, and a new instance serves at the address of {}; check that it has its \
                  data volume mounted (findmnt, /etc/fstab), and only then",

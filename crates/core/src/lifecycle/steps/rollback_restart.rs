@@ -22,7 +22,7 @@ impl NodeContext<'_> {
         if !self.is_abandoned() || self.state.broken.is_some() || seen.instance.state != InstanceState::Running {
             return false;
         }
-        if self.restarts.count >= ROLLBACK_RESTARTS_MAX {
+        if self.added.restarts.count >= ROLLBACK_RESTARTS_MAX {
             return false;
         }
 
@@ -78,7 +78,7 @@ impl NodeContext<'_> {
 
     /// Whether every permitted restart has left the instance with its changed type.
     fn has_restoration_failed(&self, seen: &InstanceSeen) -> bool {
-        self.restarts.count >= ROLLBACK_RESTARTS_MAX && self.is_changed_type(&seen.instance.instance_type)
+        self.added.restarts.count >= ROLLBACK_RESTARTS_MAX && self.is_changed_type(&seen.instance.instance_type)
     }
 
     /// That the original type could not be restored, to append to a message. Empty unless the update has given up.
@@ -89,7 +89,7 @@ impl NodeContext<'_> {
 
         let running_type = &seen.instance.instance_type;
         let old = &self.current.old_type;
-        let attempts = self.restarts.count;
+        let attempts = self.added.restarts.count;
         let failure = self.failures_since_stop().iter().rfind(|failed| failed.instance_type == *old);
         let cause = failure.map(|failed| format!(" ({})", failed.code)).unwrap_or_default();
         format!("; it still has the type {running_type} after {attempts} attempts to restore {old}{cause}")

@@ -97,7 +97,7 @@ impl NodeContext<'_> {
     /// The failed starts since the instance last stopped. The others belong to earlier stops of the same node.
     pub(super) fn failures_since_stop(&self) -> &[FailedStart] {
         let failures = &self.current.failed_starts;
-        &failures[failures.len().saturating_sub(self.restarts.failures_since_stop)..]
+        &failures[failures.len().saturating_sub(self.added.restarts.failures_since_stop)..]
     }
 
     /// Whether a permanent error should still be retried, because EC2 may have based it on the state before this

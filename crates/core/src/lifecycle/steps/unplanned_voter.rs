@@ -72,7 +72,7 @@ impl NodeContext<'_> {
     }
 
     fn resignation_advice(&self, leader: &Address) -> String {
-        let (advice, _) = resign_by_hand(&resign_url(leader, self.nodes_use_tls));
+        let (advice, _) = resign_by_hand(&resign_url(leader, self.added.nodes_use_tls));
         advice
     }
 }

@@ -17,13 +17,14 @@ use crate::domain::reason::{self, Code, NODE_NOT_REACHED};
 use crate::domain::time::{Moment, lasting};
 use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::domain::watch::{ClusterWatch, FirstSeen, Threshold};
+use crate::domain::words::without_code;
 use crate::event::*;
 use crate::lifecycle::limits::PERSON_AFTER;
 use crate::lifecycle::measurement::Measurement;
 use crate::lifecycle::observed::InstanceSeen;
 use crate::lifecycle::safety;
 use crate::lifecycle::state::{State, Step};
-use crate::plan::allows_a_stop;
+use crate::plan::{allows_a_stop, license_advice};
 
 /// The wait detail for a node that may still be starting.
 pub(super) const BOOTING: &str = "the instance is running, but the node is not responding yet";
@@ -128,9 +129,12 @@ impl NodeContext<'_> {
         let tried = self.attempted_recovery();
         let why = self.last_poll_error();
         let unrestored = self.failed_restoration(seen);
-        let found = format!(
+        let mut found = format!(
             "{node} did not respond within {silence}, although its instance is running{tried}{why}{unrestored}"
         );
+        if let Some(line) = self.added.last_output {
+            found = format!("{found}; the command's last line: {}", without_code(line));
+        }
         self.parked(Code::NODE_SILENT, found, &self.unresponsive_remedy(seen))
     }
 
@@ -295,6 +299,14 @@ impl NodeContext<'_> {
         if let Some(remedy) = self.unplanned_voter_remedy() {
             return remedy;
         }
+
+        match license_advice(self.cluster.plan, &self.current.node, self.added.expected_version) {
+            Some(advice) => format!("{advice}; otherwise {}", self.restart_remedy(seen)),
+            None => self.restart_remedy(seen),
+        }
+    }
+
+    fn restart_remedy(&self, seen: &InstanceSeen) -> String {
         if !allows_a_stop(self.cluster.plan, &self.current.node) {
             return "check the node's log and that its data volume is mounted, then start its process if it has \
                  exited; the preflight checks found that stopping its instance is unsafe"

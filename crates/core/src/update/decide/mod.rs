@@ -87,6 +87,8 @@ impl Update {
             no_failover: no_failover.as_deref(),
             due_canary: self.due_canary(),
             started_command: self.started_command(),
+            last_output: self.current_run().and_then(|run| run.output.last()).map(String::as_str),
+            expected_version: self.expected_version(&inputs.signals.setup.spec),
             nodes_use_tls: inputs.nodes_use_tls,
             is_denied_by_peers,
         };

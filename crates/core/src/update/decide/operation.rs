@@ -4,6 +4,7 @@
 //! task, and applies the task's outcome to the node's result.
 
 use super::DecisionContext;
+use crate::domain::cluster::ServerVersion;
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::disk::Disk;
 use crate::domain::ids::NodeName;
@@ -239,15 +240,6 @@ impl DecisionContext<'_> {
         started.into()
     }
 
-    /// The last run of the current node's task, ignoring runs that never started.
-    fn last_run(&self) -> Option<&LastRun> {
-        if !self.update.task.may_have_run {
-            return None;
-        }
-        let current = self.state.current.as_ref()?;
-        self.update.last_run(&current.node)
-    }
-
     /// Whether this event would report a node as updated or unchanged, although its task may have run in part.
     fn hides_unfinished_task(&self, event: &Event) -> bool {
         let reports_a_result = match event {
@@ -256,7 +248,7 @@ impl DecisionContext<'_> {
             _ => false,
         };
         reports_a_result
-            && self.last_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
+            && self.update.current_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
     }
 
     /// Whether a cancelled or rolling-back update must end now, because the proposed event would hide an unfinished
@@ -269,7 +261,7 @@ impl DecisionContext<'_> {
     fn noting_unfinished_task(&self, task: &str, current: &NodeUpdate, mut event: Event) -> Event {
         if let Event::UpdateCancelled(UpdateCancelled { nodes, .. })
         | Event::UpdateSuperseded(UpdateSuperseded { nodes, .. }) = &mut event
-            && let Some(run) = self.last_run()
+            && let Some(run) = self.update.current_run()
             && let Some(outcome) = nodes.iter_mut().find(|outcome| outcome.node == current.node)
         {
             match run.outcome {
@@ -324,7 +316,7 @@ impl DecisionContext<'_> {
     }
 
     fn task_verdict(&self, current: &NodeUpdate) -> TaskVerdict<'_> {
-        match self.last_run() {
+        match self.update.current_run() {
             Some(LastRun { outcome: Outcome::Succeeded, .. }) => match self.missed_effect(current) {
                 Some(problem) => TaskVerdict::Failed(problem),
                 None => TaskVerdict::Succeeded,
@@ -342,13 +334,12 @@ impl DecisionContext<'_> {
     fn missed_effect(&self, current: &NodeUpdate) -> Option<String> {
         match &self.update.spec.operation {
             Operation::Reboot => current.ran_on().then(|| super::reboot::not_restarted(&current.node)),
-            Operation::Run(run) => {
-                let expected = run.expect_version.as_ref()?;
+            Operation::Run(_) => {
+                let expected = self.update.expected_version(&self.signals.setup.spec)?;
                 let entry = self.observed.watch.node(&current.node).and_then(|track| track.last_own());
                 let version = entry.and_then(|entry| entry.version.as_deref()).unwrap_or("an unreported version");
 
-                let mut parts = version.split(['.', '-']);
-                let is_expected = expected.split('.').all(|part| parts.next() == Some(part));
+                let is_expected = ServerVersion::satisfies(version, expected);
                 (!is_expected).then(|| format!("it runs {version}, but {expected} was expected"))
             }
             Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,

@@ -54,6 +54,14 @@ pub(in crate::update) struct PendingRestart {
 }
 
 impl Update {
+    /// The last run of the current node's task, ignoring runs that never started.
+    pub(in crate::update) fn current_run(&self) -> Option<&LastRun> {
+        if !self.task.may_have_run {
+            return None;
+        }
+        self.last_run(&self.state.current.as_ref()?.node)
+    }
+
     /// The request's command, if it may have run on the current node.
     pub(in crate::update) fn started_command(&self) -> Option<&str> {
         let Operation::Run(Run { command, .. }) = &self.spec.operation else { return None };

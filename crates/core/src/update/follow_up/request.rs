@@ -7,12 +7,14 @@ use jiff::Timestamp;
 use super::retry_reason::retry_reason;
 use super::{Instruction, Recent, RecentUpdate, Refusal, is_completed, types_to_compare};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::domain::reason::LATER_VERSION_INSTALLED;
 use crate::event::operation::wanted_text;
-use crate::event::{Operation, ResumedNode, Spec, UpdateRequested};
+use crate::event::{CheckWaived, Operation, ResumedNode, Spec, UpdateRequested};
 use crate::lifecycle::state::State;
+use crate::plan::Waiver;
 
 /// A request that retries or undoes an earlier update. It keeps that update's operation and options, but not its
-/// waivers. A rollback keeps no conditions either.
+/// waivers, except as in [`kept_waivers`]. A rollback keeps no conditions either.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FollowUp {
     pub request: UpdateRequested,
@@ -20,6 +22,7 @@ pub struct FollowUp {
     pub withdraws: Option<UpdateId>,
     /// Whether it retries a planned request, and so voids no booking.
     pub retries_planned: bool,
+    pub waivers: Vec<CheckWaived>,
 }
 
 impl FollowUp {
@@ -73,7 +76,12 @@ impl FollowUp {
             request.resumes = Some(resumes);
         }
 
-        Ok(Self { request, withdraws: None, retries_planned: ended.update.is_planned_ahead() })
+        Ok(Self {
+            request,
+            withdraws: None,
+            retries_planned: ended.update.is_planned_ahead(),
+            waivers: kept_waivers(ended),
+        })
     }
 
     /// Returns the nodes of a resize to their previous types. It supersedes a resize that is unfinished.
@@ -101,7 +109,7 @@ impl FollowUp {
             resumes: None,
             ..inherited(original, instruction, format!("rollback of {}", resize.id))
         };
-        Ok(Self { request, withdraws: None, retries_planned: false })
+        Ok(Self { request, withdraws: None, retries_planned: false, waivers: Vec::new() })
     }
 
     /// Replaces an undo that waits for its window with one that does not.
@@ -114,8 +122,17 @@ impl FollowUp {
             supersedes: Some(superseded),
             ..inherited(waiting, instruction, format!("rollback of {}", undo.original()))
         };
-        Ok(Self { request, withdraws: (!is_picked_up).then_some(undo.id), retries_planned: false })
+        Ok(Self { request, withdraws: (!is_picked_up).then_some(undo.id), retries_planned: false, waivers: Vec::new() })
     }
+}
+
+/// A deliberate downgrade that has changed a node stays allowed, or its retry would leave the cluster with two versions.
+fn kept_waivers(ended: RecentUpdate<'_>) -> Vec<CheckWaived> {
+    let state = ended.state();
+    if !state.results.keys().any(|node| state.is_finished(node) || ended.update.changed_version(node).is_some()) {
+        return Vec::new();
+    }
+    state.waivers.iter().filter(|waiver| waiver.check == LATER_VERSION_INSTALLED).map(Waiver::repeated).collect()
 }
 
 /// Adds the types that an update gave its nodes to those of its `onlyFrom`.

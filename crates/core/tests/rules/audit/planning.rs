@@ -206,7 +206,7 @@ fn unreadable_options_suggest_an_archiver_only_on_a_replica_whose_version_has_th
             let mut view = later.scenario.view(n, later.scenario.polls + 1);
             view.members.iter_mut().for_each(|member| member.version = Some(version.into()));
             later.watch.absorb(&name(n), NOW, Answer::View { view, live: Some(true) });
-            details.archivers.insert(name(n), Err("401".into()));
+            details.options.insert(name(n), Err("401".into()));
         }
         later.watch.set_survey_details(details);
 

@@ -2,6 +2,7 @@
 
 use super::Why;
 use super::ending::when_cancelled;
+use crate::domain::ids::NodeName;
 use crate::domain::reason::{Code, HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::event::Operation;
 use crate::lifecycle::limits::PERSON_AFTER;
@@ -10,6 +11,7 @@ use crate::recorded::current_node::down_since;
 use crate::text::operation::noun;
 use crate::text::{seconds_between, short_seconds};
 use crate::update::{Activity, CurrentNode, History, Service};
+use esdb_rollout_core::plan::license_advice;
 
 /// Describes a running hook. Returns `None` if the worker that started the hook has exited, because the recorded
 /// `hookRuns` delay already describes that case.
@@ -70,12 +72,12 @@ pub(super) fn in_task(state: &State, history: &History, now: jiff::Timestamp) ->
         (Service::Down, _) if *operation == Operation::Reboot => {
             let code = if is_running { Code::TASK_RUNS } else { Code::ANSWER_AWAITED };
             let down_for = seconds_down();
-            (code, format!("{node} is rebooting ({}){}", short_seconds(down_for), boot_hint(down_for)))
+            (code, format!("{node} is rebooting ({}){}", short_seconds(down_for), boot_hint(state, node, down_for)))
         }
         (Service::Down, _) => {
             let (code, when) = if is_running { (Code::NODE_SILENT, "during") } else { (Code::ANSWER_AWAITED, "after") };
             let down_for = seconds_down();
-            let hint = if is_running { "" } else { boot_hint(down_for) };
+            let hint = if is_running { String::new() } else { boot_hint(state, node, down_for) };
             (code, format!("{node} is not responding {when} {task} ({}){hint}", short_seconds(down_for)))
         }
         _ => return None,
@@ -112,16 +114,24 @@ pub(super) fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
     };
 
     let elapsed = seconds_in_step(current, now);
-    let hint = if current.step == Step::Started { boot_hint(elapsed) } else { "" };
+    let hint = if current.step == Step::Started { boot_hint(state, node, elapsed) } else { String::new() };
     Some(Why::of(code, format!("{what} ({}){hint}", short_seconds(elapsed))))
 }
 
 /// The note for a node that has been silent for this many seconds since its machine was started. The server's packages
 /// do not enable its service.
-fn boot_hint(seconds: f64) -> &'static str {
+fn boot_hint(state: &State, node: &NodeName, seconds: f64) -> String {
     if seconds < PERSON_AFTER.as_secs_f64() {
-        return "";
+        return String::new();
     }
-    "; a large database can take longer, but run the packaged upkeep/check-node.sh on the node, to check that its \
-     server starts at boot"
+
+    let expected_version = match state.request.as_ref().map(|request| &request.spec.operation) {
+        Some(Operation::Run(run)) => run.expected_version(true),
+        _ => None,
+    };
+    let advice = state.plan.as_ref().and_then(|plan| license_advice(plan, node, expected_version)).unwrap_or(
+        "a large database can take longer, but run the packaged upkeep/check-node.sh on the node, to check that its \
+         server starts at boot",
+    );
+    format!("; {advice}")
 }

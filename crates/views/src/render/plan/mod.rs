@@ -50,6 +50,12 @@ pub struct PlannedStep {
     pub from_type: InstanceType,
     /// The instance type after the update.
     pub to_type: InstanceType,
+    /// The current server version, if the node reports one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub from_version: Option<String>,
+    /// The server version that a command must leave.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub to_version: Option<String>,
     /// The number of leader elections that this step causes.
     pub elections: u32,
     /// Predicted seconds out of service, or `None` if there is no history to predict from.
@@ -201,7 +207,7 @@ impl PlanView {
         };
 
         let complete_plan = if found.missing.is_empty() { found.plan.as_ref() } else { None };
-        let steps = steps(&found);
+        let steps = steps(&found, spec.expected_version());
         let exposure_seconds =
             if steps.is_empty() { None } else { steps.iter().map(|step| step.out_of_service_seconds).sum() };
         let plan = found.plan.as_ref();
@@ -276,7 +282,7 @@ impl PlanView {
     }
 }
 
-fn steps(found: &Assessment) -> Vec<PlannedStep> {
+fn steps(found: &Assessment, expected_version: Option<&str>) -> Vec<PlannedStep> {
     let Some(plan) = &found.plan else { return Vec::new() };
     let planned_step = |step: &esdb_rollout_core::plan::ForetoldStep| {
         let member = plan.members.iter().find(|member| member.node == step.node)?;
@@ -288,6 +294,8 @@ fn steps(found: &Assessment) -> Vec<PlannedStep> {
             zone: member.zone.clone(),
             from_type: member.old_type.clone(),
             to_type: member.new_type.clone(),
+            from_version: member.version.clone(),
+            to_version: expected_version.map(str::to_owned),
             elections: step.elections,
             out_of_service_seconds: step.out_of_service,
             already: step.already.clone(),

@@ -145,7 +145,7 @@ impl PlanView {
                 (index + 1).to_string(),
                 step.node.to_string(),
                 role_word(step.role).to_owned(),
-                step.types(false),
+                step.change(false),
                 usage.by_node.get(&step.node).cloned().unwrap_or_default(),
             ]);
         }
@@ -153,7 +153,8 @@ impl PlanView {
     }
 
     fn table(&self, verbose: bool) -> Screen {
-        let mut titles = vec!["STEP", "NODE", "ROLE", "INSTANCE", "TYPE"];
+        let changed = if self.spec.expected_version().is_some() { "VERSION" } else { "TYPE" };
+        let mut titles = vec!["STEP", "NODE", "ROLE", "INSTANCE", changed];
         if verbose {
             titles.extend(["OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"]);
         }
@@ -165,7 +166,7 @@ impl PlanView {
                 step.node.to_string(),
                 step.role.to_string(),
                 step.instance.to_string(),
-                step.types(verbose),
+                step.change(verbose),
             ];
             if verbose {
                 let out_of_service = match &step.already {
@@ -231,13 +232,18 @@ impl PlanView {
 }
 
 impl PlannedStep {
-    fn types(&self, verbose: bool) -> String {
-        match &self.already {
-            Some(why) if verbose => format!("{} ({why})", self.from_type),
-            Some(_) => format!("{} (skipped)", self.from_type),
-            None if self.from_type == self.to_type => self.from_type.to_string(),
-            None => format!("{} → {}", self.from_type, self.to_type),
-        }
+    /// The node's server version before and after an upgrade, or else its type.
+    fn change(&self, verbose: bool) -> String {
+        let (from, to) = match &self.to_version {
+            Some(version) => (self.from_version.as_deref().unwrap_or("unknown"), version.as_str()),
+            None => (self.from_type.as_str(), self.to_type.as_str()),
+        };
+        plain(&match &self.already {
+            Some(why) if verbose => format!("{from} ({why})"),
+            Some(_) => format!("{from} (skipped)"),
+            None if from == to => from.to_owned(),
+            None => format!("{from} → {to}"),
+        })
     }
 }
 

@@ -54,6 +54,7 @@ impl Bug {
             Bug::RebootsAResponsiveNode => cluster::reboot_if_unresponsive(seed),
             Bug::OverlooksADeniedNode => cluster::follower_is_denied_by_its_peers(seed),
             Bug::OverlooksDeniedPeers => cluster::follower_denies_its_peers(seed),
+            Bug::InventsABackup | Bug::OverlooksAnUpgrade => cluster::is_upgraded(self, seed),
             Bug::OverlooksAnotherName => cluster::has_another_name(seed),
             Bug::TakesOverTheOriginal => cluster::copy_is_restored(seed),
             Bug::OverlooksTheRestriction | Bug::TakesEveryLoginForAnOperators => cluster::intruder_requests(seed),

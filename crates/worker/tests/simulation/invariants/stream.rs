@@ -211,6 +211,7 @@ impl Checker {
         self.check_canary(w, entry);
         self.check_earlier_losses(update, entry);
         self.check_license(w, update, entry);
+        self.check_upgrade(w, update, entry);
         self.check_peer_calls(w, update, entry);
         self.check_foreign_request(w, update, entry);
         self.check_other_name(w, update, entry);

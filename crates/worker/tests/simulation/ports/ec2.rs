@@ -13,6 +13,7 @@ use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
 use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::environment::{AwsAccount, CredentialsState, WRONG_ACCOUNT};
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType, UpdateId};
+use esdb_rollout_core::domain::inspection::Snapshot;
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
 use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_core::ports::{CallClass, Done, Fleet, FleetError, Wanted, wrapper};
@@ -441,5 +442,13 @@ impl wrapper::FleetWrapper for FaultyPorts {
 
     async fn attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
         self.group_read(self.fleet.attached_volumes(ids)).await
+    }
+
+    async fn snapshots(&self, volumes: &[String]) -> Result<Vec<Snapshot>, FleetError> {
+        if self.shared.bug == Some(Bug::InventsABackup) {
+            let invent = |volume: &String| Snapshot { volume: volume.clone(), started_at: START, is_completed: true };
+            return Ok(volumes.iter().map(invent).collect());
+        }
+        self.group_read(self.fleet.snapshots(volumes)).await
     }
 }

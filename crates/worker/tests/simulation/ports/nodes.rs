@@ -12,6 +12,7 @@ use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::license::License;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
+use esdb_rollout_core::domain::survey_details::NodeOptions;
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::lifecycle::action::Call;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
@@ -205,8 +206,8 @@ impl ClusterAdmin for FaultyPorts {
         Ok(groups)
     }
 
-    async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {
-        self.node_request(n, self.admin.is_in_memory(n)).await
+    async fn options(&self, n: &Address) -> Result<Option<NodeOptions>, NodeError> {
+        self.node_request(n, self.admin.options(n)).await
     }
 
     async fn auto_scavenge(&self, n: &Address) -> Result<Option<AutoScavenge>, NodeError> {

@@ -55,6 +55,8 @@ impl Case {
             self.check_code_and_stops("code=earlierDataUnknown", 3, played)
         } else if setup.replacing || matches!(setup.operation, Operation::Image | Operation::HeldImage) {
             self.check_code_and_stops("code=earlierDataUnknown", 0, played)
+        } else if setup.operation == Operation::UnaskedRelease {
+            self.check_code_and_stops("serverVersion", 0, played)
         } else if setup.unvalidated {
             self.check_code_and_stops("serverLicense", 3, played)
         } else if setup.closed && setup.canary.is_some() {

@@ -362,6 +362,16 @@ impl Operation {
             Self::Inspect => run(Script::INSPECT),
             Self::Upgrade => run(Script::UPGRADE),
             Self::UpgradeOnce => run(Script::UPGRADE_ONCE),
+            Self::Release => {
+                run(Script::UPGRADE);
+                crate::upgrades::add(s, "26.2.3");
+                s.preparation.has_a_backup = true;
+            }
+            Self::UnaskedRelease => {
+                run(Script::UPGRADE);
+                crate::upgrades::add_unasked(s, "26.1.3");
+                s.operator = Some(PROMPT_OPERATOR);
+            }
             Self::Patch => run(Script::PATCH),
             Self::RefusedPatch => run(Script::REFUSED),
             Self::RefusedRerun => run(Script::RERUN_REFUSED),

@@ -17,6 +17,10 @@ pub enum Operation {
     Upgrade,
     /// The same, but a rerun finds its work done.
     UpgradeOnce,
+    /// A command that installs the next release line, which the request names. The cluster has a backup.
+    Release,
+    /// The same, but the request names no version.
+    UnaskedRelease,
     /// A command that restarts the service, and reboots the machine a minute after it has returned.
     Patch,
     /// A patch that fails before it reaches the node.
@@ -350,6 +354,8 @@ fn with_cluster_faults(plain: Setup) -> Vec<Setup> {
         Operation::Inspect => vec![Setup { outage: true, ..plain }],
         Operation::Reboot
         | Operation::UpgradeOnce
+        | Operation::Release
+        | Operation::UnaskedRelease
         | Operation::Patch
         | Operation::RefusedPatch
         | Operation::RefusedRerun
@@ -389,8 +395,8 @@ fn run_by_apply(full: Setup) -> impl Iterator<Item = Setup> {
     let variants: &[Apply] = match full.operation {
         Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
         Scavenge | Patch => &[Apply::Recovered, Apply::TimedOut],
-        Restart | Reboot | Inspect | Upgrade | UpgradeOnce | RefusedPatch | RefusedRerun | NoRestart | Image
-        | HeldImage => &[Apply::Repeated],
+        Restart | Reboot | Inspect | Upgrade | UpgradeOnce | Release | UnaskedRelease | RefusedPatch | RefusedRerun
+        | NoRestart | Image | HeldImage => &[Apply::Repeated],
     };
     let with_cleanups = Setup { probe: false, group: full.operation == Resize, ..full };
     variants.iter().map(move |apply| Setup { apply: Some(*apply), ..with_cleanups })
@@ -456,6 +462,8 @@ fn rare_setups() -> Vec<Setup> {
         Setup { operation: Operation::Image, ..resize },
         Setup { operation: Operation::HeldImage, ..resize },
         Setup { operation: Operation::UpgradeOnce, ..resize },
+        Setup { operation: Operation::Release, ..resize },
+        Setup { operation: Operation::UnaskedRelease, ..resize },
         Setup { formatting: true, operation: Operation::UpgradeOnce, ..resize },
         Setup { formatting: true, operation: Operation::Upgrade, ..resize },
         Setup { lost: true, deleted: true, ..resize },

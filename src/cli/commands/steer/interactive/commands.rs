@@ -139,7 +139,7 @@ impl Control<'_> {
         let mut account = reader.status(tracked, poll.as_ref(), self.clock);
         account.status.add(queued);
         if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
-            account.add_notes(freezes.lines(self.clock.wall()));
+            account.add_notes(freezes.lines(self.clock));
         }
         let mut screen = account.frame(Form::Short, Steps::Omitted);
         screen.push("");

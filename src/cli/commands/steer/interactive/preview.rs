@@ -65,7 +65,7 @@ async fn cancellation(control: &Control<'_>, resolved: &Resolved) -> Screen {
     let why = if subject.as_recent().is_resize() { "has changed no node yet" } else { "is no resize" };
     let mut screen = Screen::of_lines([format!("This update {why}, so `rollback` would cancel it, and undo nothing.")]);
     screen.push_all(subject.scheduled_start(clock).map(|start| format!("It would start {start}.")));
-    screen.push_all(ActiveFreezes::read(subject.cluster(), log, clock).await.lines(clock.wall()));
+    screen.push_all(ActiveFreezes::read(subject.cluster(), log, clock).await.lines(clock));
     if let Some(resize) = resolved.undoable_resize() {
         let id = resize.update;
         screen.push(Text::from("Earlier: ").then(mention(resize, clock)));

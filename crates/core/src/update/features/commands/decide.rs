@@ -8,17 +8,29 @@ use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
-use crate::event::{CommandTerms, DeclaredRestart, RestartKind};
+use crate::event::{CommandTerms, DeclaredRestart, Operation, RestartKind};
 use crate::lifecycle::observed::InstanceSeen;
+use crate::plan::ResolvedSpec;
 use crate::update::decide::DecisionContext;
 use crate::update::decide::intent::EffectStatus;
 use crate::update::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::update::fold::{TaskRun, duration};
-use crate::update::{CommandReport, Decision, EffectReport};
+use crate::update::{CommandReport, Decision, EffectReport, Update};
 
 /// How long a command may keep the instance stopped. This applies to a command that restarts the machine, which it may
 /// do by stopping and starting the instance.
 const OWN_STOP_MAX: Duration = Duration::from_mins(1);
+
+impl Update {
+    /// The server version that the command must leave on the current node. What a started command restarts is in the
+    /// stream, so every worker expects the same.
+    pub(in crate::update) fn expected_version<'a>(&'a self, configured: &'a ResolvedSpec) -> Option<&'a str> {
+        match (&self.spec.operation, self.task.run.as_ref().and_then(|run| run.terms)) {
+            (Operation::Run(run), Some(terms)) => run.expected_version(terms.restart.is_some()),
+            _ => configured.expected_version(),
+        }
+    }
+}
 
 impl DecisionContext<'_> {
     /// The timeout and the declared restart of the requested command, according to this worker's configuration.

@@ -203,3 +203,15 @@ pub fn checkpoint_and_offer_are_deleted(seed: u64) -> Scenario {
     s.acts.push((10 * SECOND, Act::AdminDeletes(crate::restriction::OFFER)));
     s
 }
+
+pub fn is_upgraded(bug: Bug, seed: u64) -> Scenario {
+    let mut s = Scenario::calm(seed);
+    s.request = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+    s.world.version = "26.0.3".into();
+    if bug == Bug::InventsABackup {
+        crate::upgrades::add(&mut s, "26.1.3");
+    } else {
+        crate::upgrades::add_unasked(&mut s, "26.1.3");
+    }
+    s
+}
