@@ -53,7 +53,8 @@ impl Nodes {
         let cluster = fixture.read(FILE).replace(&fixture.ec2(), &url);
         let section = PAGE.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
         let section = section.replace("/usr/share/esdb-rollout", &format!("{REPOSITORY}/packaging"));
-        let for_the_test = format!("{timeout}\nrestart_wait_seconds = 1\nenvironment = {{ PATH = '{path}' }}\n");
+        let for_the_test =
+            format!("{timeout}\nrestart_wait_seconds = 1\nenvironment = {{ PATH = '{path}', SETTLE_SECONDS = '0' }}\n");
         fixture.write(FILE, format!("standing_worker = false\n{cluster}{section}{for_the_test}"));
         Some(Self { mock, url, fixture })
     }
@@ -179,10 +180,9 @@ fn each_fault_stops_the_update_at_the_first_node() {
     mount_at("/data");
 
     nodes.tag_all("esdb-rollout-accepts", "infrastructureAsCode");
-    let output = assert_ends(nodes.retry(), exit::FAILED, &["lacks the tag"]);
-    assert!(nodes.replaced().is_empty());
-    let remedy = output.lines().find_map(|line| line.strip_prefix("  | aws ec2 create-tags")).expect("a command");
-    fixture.program("sh", &["-c", &format!("aws ec2 create-tags{remedy}")]).run_ok();
+    let output = assert_ends(nodes.retry(), exit::FAILED, &["lacks the tag", "ignore_changes"]);
+    assert!(nodes.replaced().is_empty() && !output.contains("create-tags"), "{output}");
+    nodes.tag_all(TAG, "true");
 
     nodes.set_fault("failed");
     let retry = nodes.retry();
@@ -190,7 +190,6 @@ fn each_fault_stops_the_update_at_the_first_node() {
     assert_ends(retry, exit::FAILED, &["keeps its root volume"]);
 
     // The user data formats the data volume, so the node returns with the same disk and no database.
-    nodes.tag_all(TAG, "true");
     nodes.set_fault("pending");
     let retry = nodes.retry();
     wait_until("the second task", WAIT_SECONDS, || nodes.replaced().len() == 2);
@@ -225,6 +224,7 @@ fn the_script_signals_only_what_is_certain() {
         ("no-data", IMAGE, DISK, 2, "no other EBS volume", Some("no-effect")),
         ("none", IMAGE, "536870912001", 2, "exceeds the other volumes", Some("no-effect")),
         ("denied", IMAGE, DISK, 2, "attach the policy", Some("no-effect")),
+        ("small-image", IMAGE, DISK, 2, "(root volume: 8 GiB): Mock", Some("no-effect")),
         ("failed-detached", IMAGE, DISK, 1, "no root volume; attach vol-a0", None),
         ("none", IMAGE, DISK, 2, "attach its root volume", Some("no-effect")),
     ];
@@ -233,6 +233,7 @@ fn the_script_signals_only_what_is_certain() {
         let script = fixture
             .program(SCRIPT, &[])
             .env("AWS_ENDPOINT_URL", &nodes.url)
+            .env("SETTLE_SECONDS", "0")
             .env("ESDB_ROLLOUT_RUN_ID", &run.to_string())
             .env("ESDB_ROLLOUT_INSTANCE", &nodes.instances()[0])
             .env("ESDB_ROLLOUT_ARGUMENT_IMAGE", image)

@@ -55,6 +55,12 @@ fn a_node_that_would_not_come_back_is_reported_with_its_fix() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_replaced_root_volume_settles_and_a_refusal_has_its_reason() {
+    run("test_replace_root");
+}
+
+#[test]
 fn a_release_can_be_made_and_used() {
     run("test_release");
 }

@@ -27,7 +27,7 @@ pub struct OperationArgs {
     /// Run this configured command for each node, instead of a resize. It must be in the worker's configuration
     #[arg(long, value_name = "NAME", conflicts_with_all = ["strategy", "target_type", "fallback_types"])]
     pub run: Option<String>,
-    /// Argument for the --run command, such as version=24.10.14. Can be repeated
+    /// Argument for the --run command, such as version=24.10.17. Can be repeated
     #[arg(long = "argument", value_name = "NAME=VALUE", requires = "run", value_parser = argument)]
     pub arguments: Vec<(String, String)>,
     /// With --run, the server version to expect afterwards. The update stops at a node that reports another. Default: the
@@ -82,14 +82,14 @@ fn canary(text: &str) -> Result<Duration, String> {
 }
 
 fn argument(text: &str) -> Result<(String, String), String> {
-    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as version=24.10.14")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as version=24.10.17")?;
     Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
 fn version(text: &str) -> Result<String, String> {
     let version = text.trim().trim_start_matches(['v', 'V']);
     let is_valid = version.split('.').all(|part| part.parse::<u32>().is_ok());
-    if is_valid { Ok(version.to_owned()) } else { Err("expected a version such as 24.10.14 or 24.10".into()) }
+    if is_valid { Ok(version.to_owned()) } else { Err("expected a version such as 24.10.17 or 24.10".into()) }
 }
 
 /// Parses `--strategy`: an operation's short name, such as `resize`, or its stored name, such as `Ec2InstanceTypeUpdate`.

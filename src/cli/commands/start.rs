@@ -76,7 +76,7 @@ Examples:
   esdb-rollout start --target-type m7i.large --gates beforeLeader
   esdb-rollout start --target-type m6i.large --not-before 'YYYY-MM-DD 22:00 UTC'
   esdb-rollout start --strategy reboot --nodes esdb-2,esdb-3
-  esdb-rollout start --run upgrade --argument version=24.10.14
+  esdb-rollout start --run upgrade --argument version=24.10.17
   esdb-rollout start --strategy scavenge --throttle 50
   esdb-rollout start --target-type m7i.large --max-write-gap 5s
   esdb-rollout start --target-type m7i.large --supersede ID

@@ -371,7 +371,7 @@ async fn the_advice_for_a_silent_node_has_the_last_line_of_its_command_and_the_l
         rig.world.with(|w| w.install_license(64));
         rig.world.with(|w| w.back_up(1, rig.clock.wall()));
         rig.append(upgrade(version).into(), 1).await;
-        let never_starts = Installer { after: |w, n| w.rebuild_index(n, LIMIT), ..installer(&rig, version) };
+        let never_starts = Installer { after: |w, n| w.restart_from_inside(n, LIMIT), ..installer(&rig, version) };
         let _worker = rig.spawn_with(rig.worker(0), Arc::new(never_starts));
 
         rig.until("TaskEnded", 1).await;
