@@ -214,7 +214,7 @@ pub enum Bug {
     OverlooksAnotherName,
     /// Finds a snapshot of every volume.
     InventsABackup,
-    /// Reads an unexpected server version as an expected one.
+    /// Sees no change of a server's version.
     OverlooksAnUpgrade,
     /// Admits a booking before its start time.
     AdmitsABookingEarly,

@@ -63,6 +63,11 @@ impl Bug {
                 view.members.retain(|m| m.is_alive);
                 view
             }),
+            Bug::OverlooksAnUpgrade => answer.map(|mut view| {
+                let first = ports.shared.cluster.with(|w| w.config().version.clone());
+                view.members.iter_mut().for_each(|m| m.version = Some(first.clone()));
+                view
+            }),
             Bug::OverlooksAnOutage => answer.map(|mut view| {
                 let first = ports.shared.cluster.with(|w| w.address(0).clone());
                 view.members.iter_mut().filter(|m| m.address == first).for_each(|m| m.is_alive = true);

@@ -32,9 +32,6 @@ impl Bug {
             (Bug::ForgetsTheWaitingRequests, "IndexMarked") => event.data["nextEntry"] = json!(1000),
             (Bug::OverwritesALaterResize, "UpdateReleased") => event.data["summary"] = Value::Null,
             (_, "UpdateRequested") => self.reads_request(&mut event.data),
-            (Bug::OverlooksAnUpgrade, "ForeignChangeSeen") if event.data["what"] == "serverVersion" => {
-                event.data["what"] = json!("serverUpgraded");
-            }
             (Bug::OverlooksAnotherName, "UpdatePlanned") if crate::other_name::owns(event.stream.as_str()) => {
                 event.data["members"] = json!([]);
             }

@@ -84,7 +84,7 @@ impl Case {
             s.ends_within = ENDS_WITHIN;
         }
 
-        if self.setup.unvalidated || self.setup.operation == Operation::HeldImage {
+        if self.setup.unvalidated || matches!(self.setup.operation, Operation::HeldImage | Operation::UnaskedRelease) {
             // Only after the repair does an operator resume or retry.
             s.heal_at = Duration::from_secs(300);
             s.ends_within = ENDS_WITHIN;
@@ -370,7 +370,6 @@ impl Operation {
             Self::UnaskedRelease => {
                 run(Script::UPGRADE);
                 crate::upgrades::add_unasked(s, "26.1.3");
-                s.operator = Some(PROMPT_OPERATOR);
             }
             Self::Patch => run(Script::PATCH),
             Self::RefusedPatch => run(Script::REFUSED),
