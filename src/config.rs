@@ -857,6 +857,10 @@ tls = false
             ),
             (&format!("[clusters.\"a b\"]\n{seeds}"), "clusters.a b: expected a name that has no spaces"),
             ("[store\n", "dir/x.toml: line 1: expected TOML, found a syntax error ("),
+            (
+                "[store]\nconnection\u{a0}= ''\n",
+                "line 2: expected TOML, found a no-break or other special space (U+00A0)",
+            ),
             (&format!("[clusters.p]\n{seeds}standing_worker = false\n"), "move it above the first section"),
         ];
         for (text, expected) in table {
@@ -982,8 +986,8 @@ nodes.n.instance_id = "I-0ABC"
         assert!(missing.starts_with("key: expected one line `user:password`"), "{missing}");
         std::fs::write(&path, "[ci]bot:{x").unwrap();
         assert_eq!(source.load().unwrap().user, "[ci]bot");
-        std::fs::write(&path, "admin:ch:ange it\r\n").unwrap();
-        assert_eq!(source.load().unwrap(), Login { user: "admin".into(), password: "ch:ange it".into() });
+        std::fs::write(&path, "admin:ch:ange it \r\n  \r\n").unwrap();
+        assert_eq!(source.load().unwrap(), Login { user: "admin".into(), password: "ch:ange it ".into() });
         std::fs::write(&path, b"\xff\xfea\0:\0b\0\r\0\n\0").unwrap();
         assert_eq!(source.load().unwrap(), Login { user: "a".into(), password: "b".into() }, "as PowerShell writes it");
         let json = [

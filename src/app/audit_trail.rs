@@ -114,7 +114,11 @@ impl AuditTrail {
             candidates.entry(entry.update).or_default().is_of_the_cluster |= entry.cluster.is_some();
         }
 
-        let admissions = self.unless_unreadable(read_all(log, &cluster.admission_stream(), Revision(0)).await)?;
+        let admissions = match read_all(log, &cluster.admission_stream(), Revision(0)).await {
+            // A login that can read neither, as with a wrong password, finds no update.
+            Err(error) if listed.is_none() => return Err(error.into()),
+            read => self.unless_unreadable(read)?,
+        };
         for stored in admissions.into_iter().flatten() {
             let (update, is_release) = match decode_admission(&stored) {
                 Some(AdmissionEvent::UpdateAdmitted(admission)) => (admission.update, false),

@@ -73,20 +73,24 @@ impl FirstWrite {
         }
     }
 
-    /// What the write does to applications, and how to avoid that.
-    pub fn consequences(&self) -> String {
-        let write = match self {
+    fn subject(&self) -> String {
+        match self {
             Self::Store(cluster) => format!("the first write to cluster {cluster}"),
             Self::UnidentifiedStore => "the first write to this database".to_owned(),
             Self::Probe(cluster) => format!("the probe's first write to cluster {cluster}"),
-        };
+        }
+    }
+
+    /// What the write does to applications, and how to avoid that.
+    pub fn consequences(&self) -> String {
         let alternative = match self {
             Self::Store(_) | Self::UnidentifiedStore => "use a separate event store",
             Self::Probe(_) => "do without the probe",
         };
         format!(
-            "{write} cannot be undone: applications that read $all will receive esdb-rollout's events, and some fail \
-             on them. Filter them out, or {alternative} (docs/how-to/first-resize.md)"
+            "{} cannot be undone: applications that read $all will receive esdb-rollout's events, and some fail on \
+             them. Filter them out, or {alternative} (docs/how-to/first-resize.md)",
+            self.subject()
         )
     }
 
@@ -106,8 +110,8 @@ impl FirstWrite {
     }
 
     /// The text of a command that only reports the write.
-    pub fn notice(&self, config: &Config) -> String {
-        format!("{}. To allow it without a question, {}", self.consequences(), self.key(config))
+    pub fn notice(&self) -> String {
+        format!("{} reaches readers of $all, so it needs consent (docs/how-to/first-resize.md)", self.subject())
     }
 
     /// The error of a command that cannot ask.
@@ -187,9 +191,9 @@ pub(crate) async fn of_command(
 }
 
 /// What a command that writes nothing reports about the first writes.
-pub(crate) fn warnings(writes: Result<Vec<FirstWrite>, impl Display>, config: &Config) -> Vec<String> {
+pub(crate) fn warnings(writes: Result<Vec<FirstWrite>, impl Display>) -> Vec<String> {
     match writes {
-        Ok(writes) => writes.iter().map(|write| write.notice(config)).collect(),
+        Ok(writes) => writes.iter().map(FirstWrite::notice).collect(),
         Err(error) => vec![format!("cannot check whether the first write needs `allow_writes = true`: {error}")],
     }
 }

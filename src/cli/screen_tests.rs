@@ -270,7 +270,7 @@ fn the_status() {
 fn a_pipe_gets_the_present_roles_after_the_end_too() {
     let text = account(&recorded(RESIZE), LiveObservations::default(), "esdb-3", &["esdb-1"]).to_string();
     let second_cell = |node: &str| text.lines().find(|line| line.starts_with(node)).unwrap().split_whitespace().nth(1);
-    let cells = ["NODE ", "esdb-1 ", "esdb-2 ", "esdb-3 "].map(|node| second_cell(node).unwrap());
+    let cells = ["NODE  ", "esdb-1  ", "esdb-2  ", "esdb-3  "].map(|node| second_cell(node).unwrap());
     assert_eq!(cells, ["NOW", "DOWN", "Follower", "Leader"], "{text}");
 }
 

@@ -98,11 +98,20 @@ fn syntax_error(file: &Path, text: &str, error: &toml::de::Error) -> ConfigError
         Some(span) => text[..span.start.min(text.len())].matches('\n').count() + 1,
         None => 1,
     };
+
+    // Text that is copied from a web page can have spaces that only look like ours.
+    let is_other_space = |c: &char| c.is_whitespace() && !c.is_ascii();
+    let (found, remedy) = match text.lines().nth(line - 1).and_then(|line| line.chars().find(is_other_space)) {
+        Some(space) => {
+            (format!("a no-break or other special space (U+{:04X})", u32::from(space)), "type a plain space")
+        }
+        None => (format!("a syntax error ({})", error.message()), "correct that line"),
+    };
     ConfigError::one(Problem {
         file: Some(file.to_owned()),
         key: format!("line {line}"),
         expected: "TOML".into(),
-        found: format!("a syntax error ({})", error.message()),
-        remedy: file::with_text_remedy(file, "correct that line"),
+        found,
+        remedy: file::with_text_remedy(file, remedy),
     })
 }

@@ -63,7 +63,9 @@ impl LoginSource {
 impl Login {
     /// Parses the contents of a credentials file.
     pub(crate) fn parse(contents: &str) -> Option<Self> {
-        let contents = contents.trim_end_matches(['\r', '\n']);
+        // Blank lines are no part of it, but a password may end with a space.
+        let contents = &Vec::from_iter(contents.lines().filter(|line| !line.trim().is_empty())).join("\n");
+        let contents = contents.trim_end_matches('\r');
         // A user name never starts with a quote, so these quotes enclose everything.
         let contents = if contents.starts_with(['"', '\'']) { text::unquoted(contents) } else { contents };
 

@@ -602,9 +602,7 @@ fn ended(snapshot: &Snapshot, at: jiff::Timestamp) -> Wording {
     }
 
     lines.extend(notes(snapshot));
-    if let Some(drift) = &progress.drift
-        && !drift.is_ignored
-    {
+    if let Some(drift) = progress.drift_to_correct() {
         lines.push(format!("Drift: {}", drift.message));
         lines.extend(drift.nodes.iter().map(ToString::to_string));
     }

@@ -358,18 +358,16 @@ pub fn summary(
                     dt { "Write availability" }
                     dd { (capitalize(&writes)) }
                 }
-                @if let Some(drift) = &progress.drift {
+                @if let Some(drift) = progress.drift_to_correct() {
                     dt { "Drift" }
                     dd {
-                        @if drift.is_ignored { (drift.message) } @else {
-                            strong { (drift.message) }
-                            ul { @for node in &drift.nodes { li { (node) } } }
-                        }
+                        strong { (drift.message) }
+                        ul { @for node in &drift.nodes { li { (node) } } }
                     }
                 }
                 dt { @if state.end.is_some() { "Follow-up" } @else { "Status" } }
                 dd {
-                    @if actions.is_empty() { @if progress.drift.as_ref().is_some_and(|drift| !drift.is_ignored) { "See Drift above" } @else { "None" } }
+                    @if actions.is_empty() { @if progress.drift_to_correct().is_some() { "See Drift above" } @else { "None" } }
                     @else { ul { @for what in actions { li { (what) } } } }
                 }
             }

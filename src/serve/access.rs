@@ -134,6 +134,9 @@ fn parse_tokens(text: &str) -> Result<Vec<Token>, String> {
             return Err(format!("line {number} does not have a name, permissions and a token; {EXAMPLE}"));
         };
         let Some(permissions) = parse_permissions(permission_words) else {
+            if (1..permission_words.len()).any(|first| parse_permissions(&permission_words[first..]).is_some()) {
+                return Err(format!("line {number} has a space in its name, or an unknown permission; {EXAMPLE}"));
+            }
             let all = Permission::ALL.map(Permission::name).join(", ");
             return Err(format!("line {number} has missing or unknown permissions (valid: {all}); {EXAMPLE}"));
         };
@@ -267,6 +270,7 @@ mod tests {
             ("ada 0123456789abcdef", "line 1 has missing or unknown permissions"),
             ("ada steer,admin 0123456789abcdef", "line 1 has missing or unknown permissions"),
             ("ada 0123456789abcdef steer", "line 1 has missing or unknown permissions"),
+            ("Ada Lovelace steer 0123456789abcdef", "line 1 has a space in its name"),
             ("'ada steer 0123456789abcdef'", "line 1 ends with a quote"),
             (r"ada steer 0123456789abcdef\n", r"contains \n"),
             ("\nada steer short", "line 2 is shorter"),

@@ -12,6 +12,7 @@ use crate::support::{VERSION, config};
 
 const MANUAL: &str = include_str!("../../docs/how-to/first-resize.md");
 const NOTE: &str = "applications that read $all will receive";
+const SHORT_NOTE: &str = "reaches readers of $all, so it needs consent";
 const KEY: &str = "`allow_writes = true` under [clusters.prod]";
 const RESIZE: [&str; 3] = ["apply", "--target-type", "m6i.xlarge"];
 /// A notification channel, so that the program also writes the streams of its notifications.
@@ -49,13 +50,13 @@ fn a_shared_store_needs_consent_once_and_the_manuals_filter_hides_it() {
     let fixture = unconfigured("");
 
     // Before the first write, the note is part of `setup` and `doctor`.
-    assert_outcome(setup(&fixture, &[]), 0, &[NOTE, "cannot be undone", "a separate event store", KEY]);
-    assert_outcome(fixture.outcome(&["doctor"]), 0, &[NOTE, KEY, "0 warnings"]);
+    assert_outcome(setup(&fixture, &[]), 0, &[SHORT_NOTE]);
+    assert_outcome(fixture.outcome(&["doctor"]), 0, &[SHORT_NOTE, "0 warnings"]);
 
     // A refused plan lists it too.
     let (code, typo) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg"]);
     assert_eq!(code, exit::REFUSED, "{typo}");
-    assert!(typo.contains(KEY), "{typo}");
+    assert!(typo.contains(SHORT_NOTE), "{typo}");
     assert!(typo.contains("fix: did you mean m6i.xlarge?"), "{typo}");
     let (_, json) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg", "--output", "json"]);
     assert!(json.contains("unknownInstanceType"), "{json}");
@@ -65,7 +66,7 @@ fn a_shared_store_needs_consent_once_and_the_manuals_filter_hides_it() {
     let strict = [&PLAN[..], &["--strict"]].concat();
     let (code, plan, notes) = fixture.run(&strict);
     assert_eq!(code, 0, "{plan}{notes}");
-    assert!(notes.contains(KEY), "{plan}{notes}");
+    assert!(notes.contains(SHORT_NOTE), "{plan}{notes}");
     assert!(plan.contains("must resubscribe"), "{plan}{notes}");
     assert!(!plan.contains("writes to the cluster"), "{plan}");
     assert_outcome(fixture.command(&PLAN).args(&["--canary=1m"]).outcome(), 0, &["The canary writes to the cluster"]);
@@ -78,7 +79,7 @@ fn a_shared_store_needs_consent_once_and_the_manuals_filter_hides_it() {
     assert_eq!(fixture.run(&strict), (0, plan, String::new()), "the same digest, without the note");
     for (code, output) in [setup(&fixture, &["--config", "second.toml"]), fixture.outcome(&["doctor"])] {
         assert_eq!(code, 0, "{output}");
-        assert!(!output.contains(NOTE), "{output}");
+        assert!(!output.contains(NOTE) && !output.contains(SHORT_NOTE), "{output}");
     }
 
     // Write more kinds of streams.
@@ -138,7 +139,7 @@ fn no_script_writes_the_first_event_without_the_key() {
     }
     assert_outcome(fixture.outcome(&["worker"]), exit::USAGE, &["esdb-rollout init"]);
     assert_outcome(fixture.outcome(&["notify", "test"]), 0, &["No worker responded"]);
-    assert_outcome(fixture.outcome(&["init", "--dry-run"]), 0, &[KEY]);
+    assert_outcome(fixture.outcome(&["init", "--dry-run"]), 0, &[SHORT_NOTE]);
 
     // Without a configuration, the event store may be any cluster. A failed read is its error, and no refusal.
     let init = |store: &str| Fixture::new().outcome(&["init", "--store", store]);
@@ -176,14 +177,14 @@ fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
     let set_up = setup(&fixture, &["--store", &format!("esdb://{}?tls=false", store.node(1))]);
     fixture.extend_config(CHANNEL);
     let probed = fixture.command(&PLAN).args(&["--accept-downtime", "--probe"]).outcome();
-    assert_outcome(probed, 0, &["The probe writes to the cluster", KEY]);
+    assert_outcome(probed, 0, &["The probe writes to the cluster", SHORT_NOTE]);
     for line in [&[&resize[..], &["--probe"]].concat()[..], &["probe", "--for", "1"]] {
         assert_outcome(fixture.outcome(line), exit::REFUSED, &["the probe's first write", KEY]);
     }
     let lines: [&[&str]; 3] = [&["doctor"], &resize, &["freeze", "--until", "1h"]];
     for (code, output) in lines.map(|line| fixture.outcome(line)).into_iter().chain([set_up]) {
         assert_eq!(code, 0, "{output}");
-        assert!(!output.contains(NOTE), "{output}");
+        assert!(!output.contains(NOTE) && !output.contains(SHORT_NOTE), "{output}");
     }
 
     let worker = fixture.worker();

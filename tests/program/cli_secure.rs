@@ -64,6 +64,18 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
         assert!(!history.contains("InstanceStopRequested"), "nothing was stopped: {history}");
     }
 
+    // Such a user still gets the plan's steps.
+    let _worker = fixture.worker();
+    let plan = || fixture.outcome(&["--config", &config_as(&fixture, "app"), "plan", "--target-type", "m6i.xlarge"]);
+    let expected = ["INCOMPLETE: ", "nodeUserDenied", "m6i.large → m6i.xlarge", "inMemoryDatabase"];
+    crate::fixture::process::assert_outcome(plan(), exit::REFUSED, &expected);
+
+    let wrong = fixture.read(FILE).replace("sim-worker.cred", "sim-wrong.cred");
+    fixture.write("wrong-store.toml", wrong);
+    let (_, output) = fixture.outcome(&["--config", &fixture.path("wrong-store.toml"), "history", "--since", "1d"]);
+    let error = output.lines().last().unwrap();
+    assert!(error.starts_with("error: ") && error.contains("rejected the user name or password"), "{output}");
+
     // No process has printed a password, even in a debug log.
     let printed: String = fixture.logs().into_values().collect();
     for secret in passwords.iter().map(String::as_str).chain(["Wr0ng-secret"]) {

@@ -69,18 +69,20 @@ fn nodes_shows_each_cluster_without_an_event_store() {
     assert!(healthy.starts_with("prod: 4 of 4 nodes in service"), "{text}");
     assert!(!healthy.contains("unknown"), "{text}");
 
-    // The replica's row has its role, type, zone, version, uptime and memory use.
+    // The replica's row has its role, type, zone, version, uptime, vCPUs and memory use.
     let zone =
         prod.world().with(|w| w.describe_instances(&[w.instance_of(3).clone()])).unwrap()[0].zone.clone().unwrap();
     let replica = Vec::from_iter(line_starting(healthy, "esdb-4").split_whitespace());
     assert_eq!(replica[1..4], ["replica", "m6i.large", &zone], "{text}");
     assert!(replica[4].starts_with(VERSION), "{text}");
-    assert_eq!(replica[5..7], ["30d", "33%"], "{text}");
+    assert_eq!([replica[5], replica[6], replica[8]], ["30d", "2", "33%"], "{text}");
 
     // The stopped node's row has only what EC2 knows.
     let down = Vec::from_iter(line_starting(impaired, &format!("{stopped}  ")).split_whitespace());
     assert_eq!(down[1..3], ["DOWN", "m6i.xlarge"], "{text}");
-    assert_eq!(down[5..], ["unknown"; 3], "{text}");
+    assert_eq!(down[5..], ["unknown", "4", "unknown", "unknown", "unknown"], "{text}");
+    assert_eq!(prod.run(&["nodes", "--exit-code"]).0, 5);
+    assert_eq!(prod.run(&["nodes", "--exit-code", "--cluster", "prod"]).0, 0);
     assert!(line_starting(impaired, &format!("{stopped} is DOWN")).contains("its instance is stopped"), "{text}");
 
     let [shown] = &json_lines(&prod.run_ok(&["nodes", "--cluster", "PROD", "--output", "json"]))[..] else { panic!() };
@@ -90,6 +92,7 @@ fn nodes_shows_each_cluster_without_an_event_store() {
     assert_eq!(shown["cluster"], "prod");
     assert_eq!(leader["role"], "leader");
     assert_eq!(leader["instanceType"], "m6i.large");
+    assert!(leader["load"].is_f64(), "{leader}");
     assert_eq!(leader["memoryTotalBytes"], 8_u64 << 30);
     assert_eq!(leader["diskTotalBytes"], disk.total);
     assert_eq!(shown["problems"], json!([]));

@@ -218,10 +218,10 @@ class Examples(unittest.TestCase):
         for one in self.instances().values():
             self.assertRegex(one["ClientToken"], "^terraform-", "the provider has changed its client tokens")
 
-        output = self.apply(instance_type="m6i.xlarge")
+        self.apply(instance_type="m6i.xlarge")
         self.assert_types("m6i.xlarge")
         # No tag names Terraform, so it was recognised by the client token.
-        self.assertIn("Terraform ignores the instance type", output)
+        self.assertIn("Terraform ignores the instance type", self.rollout("status", "--output", "json"))
         self.assert_no_changes()
 
         # Ctrl-C while a node is down.

@@ -263,7 +263,7 @@ async fn the_owner_of_a_stack_is_never_told_just_to_edit_the_type() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn the_tag_counts_as_a_pass_and_shortens_the_result() {
+async fn the_tag_counts_as_a_pass_and_leaves_the_drift_to_json() {
     let rig = launched_by_terraform(Vec::new());
     let accepts = [(ACCEPTS_TAG.to_owned(), "infrastructureAsCode".to_owned())];
     rig.world.with(|w| w.facts_mut().instances.iter_mut().for_each(|i| i.details.tags.extend(accepts.clone())));
@@ -276,10 +276,8 @@ async fn the_tag_counts_as_a_pass_and_shortens_the_result() {
     let stream = rig.until_end(LIMIT).await;
     let (account, _) = status(&rig).await;
     let text = account.to_string();
-    assert!(
-        text.ends_with("\nTerraform ignores the instance type, according to the tag esdb-rollout-accepts.\n"),
-        "{text}"
-    );
+    assert!(!text.contains("Terraform"), "{text}");
+    assert_eq!(json!(account)["drift"]["ignored"], true);
     assert_eq!(json!(account)["drift"]["nodes"][3]["type"], TARGET);
     assert!(!render(&account, &stream, rig.clock.wall(), None).contains("Waived"));
 

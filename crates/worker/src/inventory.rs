@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::concurrent::{describe_each, read_each};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::cluster::View;
-use crate::domain::ids::{Address, ClusterName, InstanceType};
+use crate::domain::ids::{Address, ClusterName};
 use crate::ports::{Clock, ClusterAdmin, NodeError};
 use crate::survey::{read_membership, survey_instances};
 use crate::views::inventory::{Instances, Inventory, NodeStatistics};
@@ -39,32 +39,27 @@ pub async fn read_inventory(
         if poll.has_a_response() {
             instances.problems.extend(survey.reasons.into_iter().map(|reason| reason.found));
         }
-        add_memory(cluster, &mut instances).await;
+        add_types(cluster, &mut instances).await;
         instances
     };
     let (instances, statistics) = tokio::join!(instances, statistics(admin, poll, clock));
     Inventory::of(name, poll.clone(), &instances, &statistics, clock.wall())
 }
 
-/// A server's own `totalMem` may be its heap limit, so the machine's memory comes from EC2.
-async fn add_memory(cluster: &ClusterHandle, instances: &mut Instances) {
+/// A server's own `totalMem` may be its heap limit, so the machine's size comes from EC2.
+async fn add_types(cluster: &ClusterHandle, instances: &mut Instances) {
     let types = BTreeSet::from_iter(instances.members.values().map(|member| &member.instance.instance_type));
-    let mut memory: BTreeMap<InstanceType, u64> = BTreeMap::new();
     let mut problem = None;
     for (instance_type, info) in describe_each(types, |instance_type| cluster.fleet.type_info(instance_type)).await {
-        match info.map(|info| info.and_then(|info| info.details.memory_mib)) {
-            Ok(Some(mib)) => {
-                memory.insert(instance_type.clone(), mib << 20);
+        match info {
+            Ok(Some(info)) if info.details.vcpus.is_some() && info.details.memory_mib.is_some() => {
+                instances.types.insert(instance_type.clone(), info.details);
             }
-            Ok(None) => problem = Some(format!("the memory of {instance_type} is not reported")),
+            Ok(_) => problem = Some(format!("the size of {instance_type} is not reported")),
             Err(error) => problem = Some(error.to_string()),
         }
     }
-
-    instances.memory_bytes = memory;
-    if let Some(problem) = problem {
-        instances.problems.push(problem);
-    }
+    instances.problems.extend(problem);
 }
 
 async fn statistics(
@@ -82,10 +77,12 @@ async fn statistics(
 
         let errors = [started.as_ref().err(), usage.as_ref().err(), disk.as_ref().err()];
         let first_error = errors.into_iter().flatten().next().map(NodeError::to_string);
+        let usage = usage.ok().flatten().unwrap_or_default();
         NodeStatistics {
             error: first_error,
             uptime: started.ok().flatten().map(|at| Duration::try_from(at.duration_until(now)).unwrap_or_default()),
-            memory_bytes: usage.ok().flatten().and_then(|usage| usage.process_memory),
+            load: usage.load,
+            memory_bytes: usage.process_memory,
             disk: disk.ok().flatten(),
         }
     });

@@ -180,7 +180,7 @@ pub(super) async fn preview_until(
                     observed_members == survey.members.len() || now.since(surveyed_at) > MEMBERS_TIMEOUT
                 }
             };
-            if assessment.missing.is_empty() || !survey.reasons.is_empty() || has_ended {
+            if assessment.missing.is_empty() || survey.is_abandoned() || has_ended {
                 return Preview { refused, is_booked, assessment, survey: survey.clone(), preceding, following };
             }
         }

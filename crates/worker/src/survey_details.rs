@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use super::ClusterHandle;
 use super::inspect::started_with;
 use super::perform::query_node;
-use super::survey::{SurveyRequest, fleet_failed};
+use super::survey::{SurveyRequest, fleet_failed, is_viable};
 use crate::concurrent::read_each;
 use crate::domain::capacity::WantedPlace;
 use crate::domain::ids::InstanceId;
@@ -28,7 +28,7 @@ pub(super) async fn survey_details(
     wall: Timestamp,
     survey: &mut Survey,
 ) -> Option<SurveyDetails> {
-    if !survey.reasons.is_empty() || !survey.missing.is_empty() {
+    if !is_viable(survey) {
         return None;
     }
 

@@ -75,7 +75,7 @@ variable "secrets" {
 
   validation {
     condition     = alltrue([for arn in values(var.secrets) : can(regex("^arn:[^:]+:secretsmanager:[^:]+:[0-9]+:secret:[^:]+", arn))])
-    error_message = "Expected ARNs, not values. Store each value in Secrets Manager, and give the ARN of its secret."
+    error_message = "Expected the ARNs of Secrets Manager secrets, not values or parameters of Parameter Store. Store each value in Secrets Manager, and give the ARN of its secret."
   }
 }
 

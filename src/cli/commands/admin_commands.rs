@@ -186,7 +186,7 @@ async fn check_first_write(
         return require_consent(log, config, &Adapters, keyboard).await;
     }
     if let Some(write) = to_store(log, &candidates(config, &Adapters)).await? {
-        note(&format!("warning: {}", write.notice(config)));
+        note(&format!("warning: {}", write.notice()));
     }
     Ok(())
 }

@@ -27,12 +27,12 @@ use crate::worker::read_inventory;
 #[command(after_help = "\
 Asks the nodes and EC2, and needs no event store. What cannot be read is unknown, with its cause below the table.
 
-UP is the uptime of the server process. MEMORY is that process's share of the instance's memory, or its size if EC2
-cannot be read. DISK is the used share of the database's volume.
+UP is the uptime of the server process. LOAD is the machine's 15-minute load average. MEMORY is the process's share of
+the instance's memory, or its size if EC2 cannot be read. DISK is the used share of the database's volume.
 
 --output json prints one cluster per line: cluster, headline, problems[] and nodes[] {name, address, role, state,
-availability, instance, instanceType, zone, version, uptimeSeconds, memoryUsedBytes, memoryTotalBytes, diskUsedBytes,
-diskTotalBytes}. An unknown value is null.
+availability, instance, instanceType, zone, version, uptimeSeconds, vcpus, load, memoryUsedBytes, memoryTotalBytes,
+diskUsedBytes, diskTotalBytes}. An unknown value is null.
 
 The exit code is 9 if a cluster has no node that responds.
 
@@ -43,6 +43,9 @@ pub struct NodesArgs {
     /// Cluster to show [default: all configured clusters]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
+    /// Exit with code 5 unless every node is in service
+    #[arg(long)]
+    exit_code: bool,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     output: Output,
@@ -74,7 +77,14 @@ pub(crate) async fn run(args: &NodesArgs, config: &Config, clock: &SystemClock) 
         };
         ignore_broken_pipe(printed)?;
     }
-    Ok(if inventories.iter().all(Inventory::has_a_response) { Exit::Completed } else { Exit::Unreachable })
+
+    if !inventories.iter().all(Inventory::has_a_response) {
+        return Ok(Exit::Unreachable);
+    }
+    if args.exit_code && !inventories.iter().all(Inventory::is_in_service) {
+        return Ok(Exit::NodeNotRunning);
+    }
+    Ok(Exit::Completed)
 }
 
 fn selected_clusters<'a>(args: &NodesArgs, config: &'a Config) -> Result<Vec<(&'a ClusterName, &'a Cluster)>, Failure> {

@@ -257,7 +257,7 @@ async fn show_plan(
         note(&warning);
     }
     let probed = if spec.probe.is_some() { Some(&name) } else { None };
-    let first_writes = async { first_write::warnings(first_writes(log, config, probed).await, config) };
+    let first_writes = async { first_write::warnings(first_writes(log, config, probed).await) };
     let cluster = handle(cluster, fleet.running_on(own_machine))?;
     let neighbours = neighbours(config, &name);
     if let Some(moved) = &moved {

@@ -91,7 +91,7 @@ export type Update = Author & {
   waivers?: Waiver[];
   doneBy?: string;
   writesWarning?: string;
-  drift?: { message: string; nodes: { node: string; type: string }[] };
+  drift?: { message: string; ignored?: boolean; nodes: { node: string; type: string }[] };
   unmeasuredSeconds?: number;
   notUndoneMessage?: string;
   commands: Command[];

@@ -89,7 +89,9 @@ export function renderWarnings(update, isLinked) {
   const { writesWarning, drift, unmeasuredSeconds, notUndoneMessage } = update;
   const texts = [
     writesWarning,
-    drift && `${drift.message} Types: ${drift.nodes.map(({ node, type }) => `${node} = ${type}`).join(', ')}`,
+    drift &&
+      !drift.ignored &&
+      `${drift.message} Types: ${drift.nodes.map(({ node, type }) => `${node} = ${type}`).join(', ')}`,
     unmeasuredSeconds && `write availability was not measured for ${took(unmeasuredSeconds)}`,
     notUndoneMessage,
   ];

@@ -355,7 +355,7 @@ impl SessionContext<'_> {
     /// Whether an admission, a command, a pause or a cleanup is outstanding before an exit for `reason`.
     fn awaits_cleanup(&self, reason: Reason) -> bool {
         let awaits_a_worker = if self.state.holder.is_some() {
-            let has_pending_command = answer_command(self.state).is_some();
+            let has_pending_command = answer_command(self.state, &"").is_some();
             has_pending_command || (reason == Reason::Recovering && !self.is_at_rest())
         } else {
             !self.has_had_time_for_admission()

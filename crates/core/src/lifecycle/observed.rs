@@ -102,6 +102,11 @@ impl Survey {
         with_instance.map(|(node, member)| (node.clone(), member.instance.instance_type.clone())).collect()
     }
 
+    /// Whether a reason makes further queries useless. EC2 and gossip also answer a user who cannot manage the nodes.
+    pub fn is_abandoned(&self) -> bool {
+        self.reasons.iter().any(|reason| reason.code != crate::domain::reason::NODE_USER_DENIED)
+    }
+
     /// Whether repeating the survey could find more: a missing member or instance, or a response that EC2 temporarily
     /// failed to give.
     pub fn is_worth_another(&self) -> bool {

@@ -28,7 +28,7 @@ pub struct Drift {
     /// instance was terminated.
     pub nodes: Vec<DriftedNode>,
     /// Whether the instances' tag says that their code ignores the type, so that nothing has to be changed.
-    #[serde(skip)]
+    #[serde(rename = "ignored", skip_serializing_if = "std::ops::Not::not")]
     pub is_ignored: bool,
 }
 
@@ -186,9 +186,6 @@ impl fmt::Display for DriftedNode {
 /// Formats the message, followed by one indented line for each node.
 impl fmt::Display for Drift {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_ignored {
-            return writeln!(f, "{}", plain(&self.message));
-        }
         writeln!(f, "DRIFT: {}", plain(&self.message))?;
         self.nodes.iter().try_for_each(|node| writeln!(f, "  {}", plain(&node.to_string())))
     }

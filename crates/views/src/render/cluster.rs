@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::advice::cluster::Status;
 use crate::advice::notices::notice::Notice;
-use crate::advice::notices::problem::{AWAITS_APPLY, AWAITS_APPROVAL, IS_PAUSED, is_covered};
+use crate::advice::notices::problem::is_covered;
 use crate::advice::steps;
 use crate::domain::reason;
 use crate::text::codes::{is_of_the_cluster, outlasts_its_update};
@@ -74,9 +74,8 @@ impl Status {
 
     /// Whether the title of the update's problem says more than its message, and than the notices about the cluster.
     pub(crate) fn shows_title_of(&self, problem: &Notice) -> bool {
-        let is_in_the_message = matches!(problem.title.as_deref(), Some(AWAITS_APPLY | AWAITS_APPROVAL | IS_PAUSED));
         let is_repeated = self.alerts().any(|alert| is_of_the_cluster(&alert.code) && alert.title == problem.title);
-        !is_in_the_message && !is_repeated && !is_covered(problem, self)
+        !problem.is_title_in_the_message() && !is_repeated && !is_covered(problem, self)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::disk::{Disk, gigabytes};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
-use crate::domain::instance::FenceValue;
+use crate::domain::instance::{FenceValue, TypeDetails};
 use crate::lifecycle::observed::SurveyedMember;
 use crate::observed::members::Member;
 use crate::text::names;
@@ -28,7 +28,7 @@ const UNKNOWN: &str = "unknown";
 #[derive(Clone, Debug, Default)]
 pub struct Instances {
     pub members: BTreeMap<NodeName, SurveyedMember>,
-    pub memory_bytes: BTreeMap<InstanceType, u64>,
+    pub types: BTreeMap<InstanceType, TypeDetails>,
     /// Why a member or a type is missing.
     pub problems: Vec<String>,
 }
@@ -56,6 +56,8 @@ impl Instances {
 #[derive(Clone, Debug, Default)]
 pub struct NodeStatistics {
     pub uptime: Option<Duration>,
+    /// The machine's 15-minute load average.
+    pub load: Option<f64>,
     /// The memory of the server process.
     pub memory_bytes: Option<u64>,
     pub disk: Option<Disk>,
@@ -67,7 +69,7 @@ impl NodeStatistics {
     fn problem(&self) -> Option<&str> {
         match (&self.error, self.uptime, self.memory_bytes, &self.disk) {
             (Some(error), ..) => Some(error),
-            (None, Some(_), Some(_), Some(_)) => None,
+            (None, Some(_), Some(_), Some(_)) if self.load.is_some() => None,
             (None, None, None, None) => Some("/stats is denied or disabled; check the cluster's `credentials_file`"),
             (None, ..) => Some("/stats lacks a value, or this server version reports it wrongly"),
         }
@@ -89,6 +91,8 @@ pub struct NodeRow {
     pub zone: Option<String>,
     pub version: Option<String>,
     pub uptime_seconds: Option<u64>,
+    pub vcpus: Option<u32>,
+    pub load: Option<f64>,
     pub memory_used_bytes: Option<u64>,
     pub memory_total_bytes: Option<u64>,
     pub disk_used_bytes: Option<u64>,
@@ -98,6 +102,7 @@ pub struct NodeRow {
 impl NodeRow {
     fn of(member: &Member, poll: &ClusterPoll, instances: &Instances, reported: &NodeStatistics) -> Self {
         let instance = instances.at(&member.address).map(|(_, surveyed)| &surveyed.instance);
+        let size = instance.and_then(|instance| instances.types.get(&instance.instance_type));
         Self {
             name: member.name.clone(),
             address: member.address.clone(),
@@ -109,8 +114,10 @@ impl NodeRow {
             zone: instance.and_then(|instance| instance.zone.clone()),
             version: poll.node(&member.address).and_then(|node| node.version.clone()),
             uptime_seconds: reported.uptime.map(|uptime| uptime.as_secs()),
+            vcpus: size.and_then(|size| size.vcpus),
+            load: reported.load,
             memory_used_bytes: reported.memory_bytes,
-            memory_total_bytes: instance.and_then(|i| instances.memory_bytes.get(&i.instance_type).copied()),
+            memory_total_bytes: size.and_then(|size| size.memory_mib).map(|mib| mib << 20),
             disk_used_bytes: reported.disk.as_ref().map(|disk| disk.total.saturating_sub(disk.available)),
             disk_total_bytes: reported.disk.as_ref().map(|disk| disk.total),
         }
@@ -130,6 +137,8 @@ impl NodeRow {
             self.zone.clone(),
             self.version.clone(),
             self.uptime_seconds.map(roughly),
+            self.vcpus.map(|vcpus| vcpus.to_string()),
+            self.load.map(|load| format!("{load:.1}")),
             memory.or(self.memory_used_bytes.map(gigabytes)),
             percent(self.disk_used_bytes, self.disk_total_bytes),
         ];
@@ -168,13 +177,16 @@ pub struct Inventory {
     pub nodes: Vec<NodeRow>,
     /// One line for each cause of an unknown value.
     pub problems: Vec<String>,
+    /// Whether the cluster has an outage, which may be that of a voter that gossip no longer lists.
+    #[serde(skip)]
+    has_an_outage: bool,
 }
 
 impl Inventory {
     /// A cluster whose nodes could not be asked.
     pub fn unreadable(cluster: &ClusterName, cause: String) -> Self {
         let headline = format!("{cluster}: {UNKNOWN}");
-        Self { cluster: cluster.clone(), headline, nodes: Vec::new(), problems: vec![cause] }
+        Self { cluster: cluster.clone(), headline, nodes: Vec::new(), problems: vec![cause], has_an_outage: false }
     }
 
     pub fn of(
@@ -205,7 +217,8 @@ impl Inventory {
         problems.extend(instances.problems.iter().map(|problem| format!("EC2: {problem}")));
         problems.extend(unknown_value_lines(&nodes, statistics));
 
-        Self { cluster: cluster.clone(), headline: status.headline.unwrap_or_default(), nodes, problems }
+        let has_an_outage = status.alerts().next().is_some();
+        Self { cluster: cluster.clone(), headline: status.headline.unwrap_or_default(), nodes, problems, has_an_outage }
     }
 
     /// Whether any node has responded.
@@ -213,10 +226,14 @@ impl Inventory {
         self.nodes.iter().any(|node| node.state.is_some())
     }
 
+    pub fn is_in_service(&self) -> bool {
+        !self.has_an_outage && self.nodes.iter().all(|node| node.role.is_some())
+    }
+
     pub fn screen(&self) -> Screen {
         let mut screen = Screen::of_lines([self.headline.as_str()]);
         if !self.nodes.is_empty() {
-            let titles = ["NODE", "ROLE", "TYPE", "ZONE", "VERSION", "UP", "MEMORY", "DISK"];
+            let titles = ["NODE", "ROLE", "TYPE", "ZONE", "VERSION", "UP", "VCPUS", "LOAD", "MEMORY", "DISK"];
             screen.append(Screen::of_table(&titles, self.nodes.iter().map(NodeRow::cells)));
         }
         screen.push_all(self.problems.clone());

@@ -237,6 +237,11 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// The drift, unless the instances' tag says that their code ignores it.
+    pub fn drift_to_correct(&self) -> Option<&Drift> {
+        self.drift.as_ref().filter(|drift| !drift.is_ignored)
+    }
+
     /// Computes the progress at `now`. `state` is the fold of `history`, or what it is about to become.
     pub fn of(id: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
         let update = history.update();

@@ -254,7 +254,7 @@ fn too_many_wait() -> Reason {
 
 /// Responds to the commands of an update that has ended.
 async fn respond_after_end(worker: &Worker, update: UpdateId, state: &State) -> Result<Progress, StoreFailure> {
-    if let Some(answer) = answer_command(state) {
+    if let Some(answer) = answer_command(state, &update) {
         return append(worker, update, state, answer).await;
     }
 

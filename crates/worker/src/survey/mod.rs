@@ -160,9 +160,9 @@ async fn add_unknown_types(cluster: &ClusterHandle, types: &[InstanceType], surv
     }
 }
 
-/// Whether nothing so far rejects the request, or requires another survey.
-fn is_viable(survey: &Survey) -> bool {
-    survey.reasons.is_empty() && survey.missing.is_empty()
+/// Whether nothing so far ends the survey, or requires another.
+pub(super) fn is_viable(survey: &Survey) -> bool {
+    !survey.is_abandoned() && survey.missing.is_empty()
 }
 
 /// Adds the members and their instances to `survey`, and returns the other gossip entries and the absent nodes. Returns

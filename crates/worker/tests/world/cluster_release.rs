@@ -153,3 +153,17 @@ async fn an_update_stops_no_further_node_once_an_operator_has_released_its_clust
     let stops = stream.count("InstanceStopRequested");
     assert_eq!(stops, 1, "the update continued after the release\n{stream}");
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_refusal_of_a_command_after_the_end_names_the_update() {
+    let rig = Rig::new(quick_world(1));
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let _worker = rig.spawn(0);
+    rig.until_end(Duration::from_hours(1)).await.assert_completed();
+    tokio::time::sleep(Duration::from_mins(1)).await;
+
+    rig.append(esdb_rollout_core::event::PauseRequested::default().into(), 2).await;
+    rig.until("CommandRefused", 1).await;
+    let refusal = serde_json::to_string(&rig.read().await.events().next_back()).unwrap();
+    assert!(refusal.contains(&format!("`esdb-rollout retry {}`", rig.update)), "{refusal}");
+}

@@ -136,7 +136,7 @@ proptest! {
             prop_assert!(whole.plan.as_ref().is_some_and(|p| p.members.iter().any(|m| m.node == current.node)));
             prop_assert!(!Activity::of(current).is_under_way() || !current.return_types.is_empty());
         }
-        if let Some(answer) = answer_command(&whole) {
+        if let Some(answer) = answer_command(&whole, &"") {
             prop_assert_eq!(answer.kind(), Kind::Fact);
         }
     }

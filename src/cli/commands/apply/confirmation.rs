@@ -124,7 +124,7 @@ impl Apply<'_> {
 
     /// Completes the list of what a refused request needs.
     async fn note_first_writes(&self, spec: &Spec) {
-        for warning in first_write::warnings(self.first_writes(spec).await, self.config) {
+        for warning in first_write::warnings(self.first_writes(spec).await) {
             note(&format!("warning: {warning}"));
         }
     }

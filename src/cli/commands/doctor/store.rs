@@ -56,7 +56,7 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
 
     // The checks below report a failed read.
     if let Ok(Some(write)) = to_store(&log, &candidates(config, &Adapters)).await {
-        findings.note(FIRST_WRITE, write.notice(config));
+        findings.note(FIRST_WRITE, write.notice());
     }
     note_shared_store(config, &log, findings).await;
 

@@ -158,7 +158,7 @@ async fn check_store(file: PathBuf, has_tls: bool) {
         note(&warning);
     }
     if let Ok(Some(write)) = to_store(&log, &candidates(&config, &Adapters)).await {
-        note(&format!("note: {}", write.notice(&config)));
+        note(&format!("note: {}", write.notice()));
     }
 }
 

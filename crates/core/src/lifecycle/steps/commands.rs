@@ -9,12 +9,7 @@ use crate::lifecycle::state::{State, UnansweredCommand};
 use crate::plan::answer_waiver;
 
 /// Returns the event that acknowledges or refuses the oldest pending command, if one is due now.
-pub fn answer_command(state: &State) -> Option<Event> {
-    answer_pending_command(state, &"ID")
-}
-
-/// Like [`answer_command`], with the update's `id` in the suggested commands.
-pub(crate) fn answer_pending_command(state: &State, id: &dyn Display) -> Option<Event> {
+pub fn answer_command(state: &State, id: &dyn Display) -> Option<Event> {
     state.unanswered.iter().find_map(|command| acknowledge(command, state, id))
 }
 

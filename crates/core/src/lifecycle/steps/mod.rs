@@ -65,7 +65,6 @@ use parking::park_if_delayed_too_long;
 use request::before_plan;
 
 pub use backoff::next_start_after;
-pub(crate) use commands::answer_pending_command;
 pub use commands::{answer_command, expected_refusal};
 pub(crate) use context::{UpdateContext, ec2_message};
 pub(crate) use end::unwanted_end;
@@ -168,7 +167,7 @@ fn next_step(
     // A flood of commands must not delay the recovery of a node.
     let is_out_of_service = state.current.as_ref().is_some_and(|current| current.step.out_of_service());
     let is_flooded = state.unanswered.len() > UNANSWERED_MAX && is_out_of_service;
-    if !is_flooded && let Some(answer) = answer_pending_command(state, &observed.update) {
+    if !is_flooded && let Some(answer) = answer_command(state, &observed.update) {
         return record(answer);
     }
 

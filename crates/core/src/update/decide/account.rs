@@ -7,7 +7,7 @@ use super::DecisionContext;
 use super::preconditions::PARKS_AFTER;
 use crate::domain::reason::Code;
 use crate::event::Event;
-use crate::lifecycle::steps::{Proposal, answer_pending_command};
+use crate::lifecycle::steps::{Proposal, answer_command};
 use crate::update::Decision;
 
 impl DecisionContext<'_> {
@@ -24,7 +24,7 @@ impl DecisionContext<'_> {
         if let Some(outcome) = self.unrecorded_outcome() {
             return Some(Decision::record(outcome));
         }
-        if let Some(answer) = answer_pending_command(self.state, &self.observed.update) {
+        if let Some(answer) = answer_command(self.state, &self.observed.update) {
             return Some(Decision::record_event(answer));
         }
 

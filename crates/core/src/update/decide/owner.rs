@@ -9,7 +9,7 @@ use crate::domain::reason::{CLUSTER_DIFFERS, Code};
 use crate::event::{Event, Hook, HookSkipped, StepDelayed};
 use crate::lifecycle::action::Call;
 use crate::lifecycle::audit::Violation;
-use crate::lifecycle::steps::{Proposal, answer_pending_command};
+use crate::lifecycle::steps::{Proposal, answer_command};
 use crate::update::{Decision, SideEffect};
 
 /// What an event's call would do to the instances of another cluster.
@@ -32,7 +32,7 @@ impl DecisionContext<'_> {
             return None;
         }
 
-        if let Some(answer) = answer_pending_command(self.state, &self.observed.update) {
+        if let Some(answer) = answer_command(self.state, &self.observed.update) {
             return Some(Decision::record_event(answer));
         }
         // The worker of a running cluster may share this event store, and still need the update to bring a node back.

@@ -11,7 +11,7 @@
 use super::DecisionContext;
 use super::gates::Gates;
 use crate::lifecycle::action::Call;
-use crate::lifecycle::steps::{Proposal, answer_pending_command};
+use crate::lifecycle::steps::{Proposal, answer_command};
 use crate::update::Decision;
 
 type Stage = fn(&DecisionContext<'_>, &Gates<'_>) -> Option<Decision>;
@@ -100,7 +100,7 @@ impl DecisionContext<'_> {
         let step = self.outstanding_restart()?;
         // The lifecycle does not process operators' commands while a node is out of service, so do that here.
         if matches!(step, Decision::Wait(_))
-            && let Some(answer) = answer_pending_command(self.state, &self.observed.update)
+            && let Some(answer) = answer_command(self.state, &self.observed.update)
         {
             return Some(Decision::record_event(answer));
         }

@@ -101,7 +101,7 @@ fn only_a_pause_by_apply_is_replaced_and_only_by_an_operator() {
 
             // The second pause is acknowledged only if it replaces the first.
             if is_acknowledged {
-                let answer = esdb_rollout_core::lifecycle::steps::answer_command(update.state()).unwrap();
+                let answer = esdb_rollout_core::lifecycle::steps::answer_command(update.state(), &"").unwrap();
                 assert_eq!(matches!(answer, Event::UpdatePaused(_)), holder == second, "{first}, then {second}");
             }
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
+use super::problem::{AWAITS_APPLY, AWAITS_APPROVAL, IS_PAUSED};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::event::Number;
@@ -126,9 +127,14 @@ impl Notice {
         format!("{}{}{retry}", plain(self.title.as_ref().unwrap_or(&self.message)), age.unwrap_or_default())
     }
 
+    pub(crate) fn is_title_in_the_message(&self) -> bool {
+        matches!(self.title.as_deref(), Some(AWAITS_APPLY | AWAITS_APPROVAL | IS_PAUSED))
+    }
+
     /// The headline, the code and the message, as one line for a terminal.
     pub fn line(&self, now: Timestamp) -> String {
         plain(&match &self.title {
+            Some(_) if self.is_title_in_the_message() => self.why().what(),
             Some(_) => format!("{}: {}", self.headline(now), self.why().what()),
             None if self.severity == Severity::Info => self.message.clone(),
             None => format!("WARNING: {}: {}", self.code, self.message),

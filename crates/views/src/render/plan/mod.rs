@@ -260,9 +260,9 @@ impl PlanView {
         }
     }
 
-    /// Whether the plan is refused, unless its only obstacle is a change freeze or the lack of a worker.
+    /// Whether the plan is refused for more than a change freeze, the lack of a worker, or this login.
     fn needs_a_fix(&self) -> bool {
-        self.is_refused() && !self.only_frozen() && !self.only_lacks_a_worker()
+        self.is_refused() && !self.only_frozen() && !self.only_lacks_a_worker() && !self.only_lacks_node_access()
     }
 
     /// Whether at least one node would be updated. Also true if the steps are unknown, as those of a booking are.
@@ -274,6 +274,11 @@ impl PlanView {
     pub fn only_lacks_a_worker(&self) -> bool {
         let [only] = self.reasons.as_slice() else { return false };
         only.code == reason::NO_WORKER || only.code == reason::STORE_NOT_INITIALISED
+    }
+
+    /// Whether the only obstacle is that this login cannot manage the nodes. A standing worker has its own.
+    fn only_lacks_node_access(&self) -> bool {
+        matches!(self.reasons.as_slice(), [only] if only.code == reason::NODE_USER_DENIED)
     }
 
     /// Whether a change freeze is the only obstacle.

@@ -5,8 +5,10 @@ use super::nearest_size::with_nearest_size;
 use super::text::Usage;
 use super::{PlanView, canary};
 use crate::domain::ids::InstanceType;
+use crate::domain::instance::ACCEPTS_TAG;
 use crate::domain::reason::{Code, FROZEN};
 use crate::event::{Hook, Operation, UpdatePlanned};
+use crate::recorded::drift::is_accepted_by_tag;
 use crate::summary::progress::Progress;
 use crate::text::operation::{labelled_options, with_arguments};
 use crate::text::screen::{Form, Screen, Text};
@@ -164,6 +166,13 @@ impl PlanView {
             && let Some(versions) = self.versions()
         {
             facts.push(versions);
+        }
+
+        if self.checks.iter().any(is_accepted_by_tag) {
+            facts.push(Fact::option(
+                "Your code",
+                &format!("ignores the instance type, according to the tag {ACCEPTS_TAG}"),
+            ));
         }
 
         let hooks = self.describe_hooks();

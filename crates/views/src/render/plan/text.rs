@@ -130,6 +130,11 @@ impl PlanView {
             PlanVerdict::Refused if self.only_frozen() => {
                 format!("NOT READY: {update} would wait, because the cluster is frozen")
             }
+            PlanVerdict::Refused if self.only_lacks_node_access() => {
+                format!(
+                    "INCOMPLETE: this login cannot run {update}, or all of its checks; a standing worker has its own"
+                )
+            }
             PlanVerdict::Refused => format!("NOT READY: {update} would be rejected"),
             PlanVerdict::Ready => format!("READY: {update} {outlook}"),
             _ if *is_strict => format!("NOT READY: {update} has warnings, and --strict accepts none"),

@@ -54,9 +54,9 @@ impl UpdateStatus {
     fn wait_line(&self, form: Form) -> Option<Text> {
         let progress = &self.progress;
         let waiting = progress.waiting.as_ref().filter(|why| !is_of_the_cluster(&why.code))?;
-        // A terminal has the start time in the heading, in its own time zone.
-        if form == Form::Short && waiting.code == reason::NOT_BEFORE && waiting.remedy.is_none() {
-            return None;
+        // The heading has the state and the start time. A pipe also gets the code.
+        if waiting.code == reason::NOT_BEFORE {
+            return (form == Form::Full).then(|| waiting.what().into());
         }
         let state = progress.state_word();
 

@@ -1,14 +1,14 @@
 //! The one layout of an update's status, for a terminal and for a pipe.
 //!
 //! Its slots are the heading, the cause, the nodes, the cluster now, the notes and the next steps. No node that is
-//! down, warning or skipped safeguard is left out.
+//! down, warning or skipped safeguard is left out. An outage that the update has no part in comes first.
 
 use std::fmt;
 
 use crate::advice::notices::notice::{Notice, Severity};
 use crate::advice::status::UpdateStatus;
 use crate::domain::reason;
-use crate::text::codes::outlasts_its_update;
+use crate::text::codes::{is_of_the_cluster, outlasts_its_update};
 use crate::text::screen::{Form, Screen};
 
 /// Whether a screen ends with what to do. A question takes the place of the steps.
@@ -35,19 +35,33 @@ impl UpdateStatus {
     /// The slots in their order. Empty ones print nothing.
     pub fn frame(&self, form: Form, steps: Steps) -> Screen {
         let cause = self.cause_slot(form);
+        let mut summary = self.heading(form);
+        summary.append(cause.screen);
         let mut now = self.now_slot(cause.reported_down);
-        now.append(self.notes_slot(form));
         let next = if steps == Steps::Shown { self.next_slot() } else { Screen::default() };
 
-        let mut screen = self.heading(form);
-        screen.append(cause.screen);
-        for paragraph in [self.nodes_slot(form), now, next] {
-            if !paragraph.blocks().is_empty() {
+        let paragraphs = if self.has_an_unrelated_outage() {
+            vec![now, summary, self.nodes_slot(form), self.notes_slot(form), next]
+        } else {
+            now.append(self.notes_slot(form));
+            vec![summary, self.nodes_slot(form), now, next]
+        };
+
+        let mut screen = Screen::default();
+        for paragraph in paragraphs.into_iter().filter(|paragraph| !paragraph.blocks().is_empty()) {
+            if !screen.blocks().is_empty() {
                 screen.push("");
-                screen.append(paragraph);
             }
+            screen.append(paragraph);
         }
         screen
+    }
+
+    /// Whether the cluster needs an operator, and this update is not the place to say so: it has ended, or not begun.
+    fn has_an_unrelated_outage(&self) -> bool {
+        let is_under_way = self.progress.is_unfinished() && !self.progress.nodes.is_empty();
+        let is_in_the_heading = self.problem.as_ref().is_some_and(|problem| !is_of_the_cluster(&problem.code));
+        !is_under_way && !is_in_the_heading && self.status.alerts().any(|alert| is_of_the_cluster(&alert.code))
     }
 
     pub(super) fn notices_in(&self, slot: Slot) -> impl Iterator<Item = &Notice> {

@@ -24,7 +24,7 @@ impl UpdateStatus {
         screen.push_all(unattended_outages(&self.worker_gaps));
         screen.push_all(progress.not_undone_in_words());
         screen.push_all(progress.writes_in_words());
-        screen.push_all(progress.drift.as_ref().map(Drift::to_string).unwrap_or_default().lines());
+        screen.push_all(progress.drift_to_correct().map(Drift::to_string).unwrap_or_default().lines());
         screen.push_all(self.upcoming_approval());
         screen.push_all(self.action_lines(form));
         screen.push_all(self.done_by.map(|later| {

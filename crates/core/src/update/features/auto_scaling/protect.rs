@@ -18,7 +18,7 @@ use crate::event::{
 use crate::lifecycle::limits::PERSON_AFTER;
 use crate::lifecycle::observed::{InstanceSeen, Observed};
 use crate::lifecycle::state::{NodeUpdate, Step};
-use crate::lifecycle::steps::answer_pending_command;
+use crate::lifecycle::steps::answer_command;
 use crate::plan::Disruption;
 use crate::update::decide::{DecisionContext, parked_at};
 use crate::update::{Decision, Query, Update};
@@ -117,7 +117,7 @@ impl DecisionContext<'_> {
 
         // The lifecycle does not process operators' commands while it has an event to record for a node that is down.
         if matches!(blocked, Decision::Wait(_))
-            && let Some(answer) = answer_pending_command(self.state, &self.observed.update)
+            && let Some(answer) = answer_command(self.state, &self.observed.update)
         {
             return Some(Decision::record_event(answer));
         }
