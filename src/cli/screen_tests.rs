@@ -318,7 +318,9 @@ fn long_words_keep_the_history_a_table() {
     let command = "`aws ec2 start-instances --region eu-west-1 --instance-ids i-0000000000000000d`";
     events.last_mut().unwrap()["data"]["remedy"] = format!("start it: {command}").into();
 
-    let text = TERMINAL.screen(&timeline::screen(&history(&events), Form::Short));
+    let zone = jiff::tz::TimeZone::posix("EST5").unwrap();
+    let text = TERMINAL.screen(&timeline::screen(&history(&events), Form::Short, &zone));
+    assert!(text.starts_with("2025-12-31 EST\n") && text.contains("\n19:00:00 "), "{text}");
     assert!(text.contains("\nTIME      NODE    EVENT\n"), "{text}");
     assert!(text.contains(command), "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= TERMINAL.width), "{text}");
@@ -351,7 +353,10 @@ fn the_list_and_the_history() {
 
     let mut first_node = until(events_in("tests/fixtures/streams/ef7d87f9/resize.jsonl"), "NodeUpdated");
     first_node[1]["metadata"]["origin"] = json!({ "user": "ada" });
-    insta::assert_snapshot!("history", TERMINAL.screen(&timeline::screen(&history(&first_node), Form::Short)));
+    insta::assert_snapshot!(
+        "history",
+        TERMINAL.screen(&timeline::screen(&history(&first_node), Form::Short, &jiff::tz::TimeZone::UTC))
+    );
 }
 
 #[test]

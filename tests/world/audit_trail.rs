@@ -67,7 +67,7 @@ fn outputs(rig: &Rig, events: &[StoredEvent]) -> [String; 3] {
     let status = UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), now);
     [
         status.to_string(),
-        timeline::screen(&history, Form::Full).to_string(),
+        timeline::screen(&history, Form::Full, &jiff::tz::TimeZone::UTC).to_string(),
         report::render(&status, &history, now, None),
     ]
 }

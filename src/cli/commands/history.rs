@@ -83,7 +83,7 @@ pub async fn run(args: HistoryArgs, config: &Config, log: &dyn EventLog, clock: 
     match args.output {
         Output::Table => {
             let history: History = events.iter().map(|event| decode(event, clock.now())).collect();
-            print_screen(&timeline::screen(&history, form()))?;
+            print_screen(&timeline::screen(&history, form(), &clock.zone()))?;
         }
         Output::Json => {
             for event in &events {
@@ -110,7 +110,7 @@ async fn print_audit_trail(
     if args.output == Output::Json {
         rows.iter().try_for_each(|row| print(&audit_json(row).to_string()))?;
     } else if !rows.is_empty() {
-        print_screen(&audit_screen(&rows, form()))?;
+        print_screen(&audit_screen(&rows, form(), &clock.zone()))?;
     } else if unreadable.is_empty() {
         note(&plain(&format!("nothing is recorded for {cluster} since {since:.0}")));
     }
@@ -128,20 +128,22 @@ async fn print_audit_trail(
 }
 
 /// A terminal gets each date once.
-fn audit_screen(rows: &[AuditRow], form: Form) -> Screen {
-    let time = |row: &AuditRow, format: &str| row.stored.created.strftime(format).to_string();
+fn audit_screen(rows: &[AuditRow], form: Form, zone: &TimeZone) -> Screen {
+    let time =
+        |row: &AuditRow, format: &str| row.stored.created.to_zoned_datetime(zone.clone()).strftime(format).to_string();
     let update = |row: &AuditRow| row.update.map(Text::id).unwrap_or_default();
     let event_type = |row: &AuditRow| free_text(&row.stored.event_type);
     if form == Form::Full {
-        let cells = |row| {
-            vec![time(row, "%F %TZ").into(), update(row), Text::quoted(&event_type(row)), Text::quoted(&row.details)]
+        let cells = |row: &AuditRow| {
+            let at = row.stored.created.strftime("%F %TZ").to_string();
+            vec![at.into(), update(row), Text::quoted(&event_type(row)), Text::quoted(&row.details)]
         };
         return Screen::of_table(&["TIME", "UPDATE", "TYPE", "DETAILS"], rows.iter().map(cells));
     }
 
     let mut screen = Screen::default();
-    for day in rows.chunk_by(|a, b| time(a, "%F") == time(b, "%F")) {
-        screen.push(time(&day[0], "%F UTC"));
+    for day in rows.chunk_by(|a, b| time(a, "%F %Z") == time(b, "%F %Z")) {
+        screen.push(time(&day[0], "%F %Z"));
         let cells = |row| {
             vec![time(row, "%T").into(), update(row), Text::quoted(&format!("{}: {}", event_type(row), row.details))]
         };

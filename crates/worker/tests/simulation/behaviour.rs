@@ -49,7 +49,7 @@ pub fn hash_of(played: &Played) -> String {
 
         hash.update(format!("{update} {entries:?}"));
         for form in [Form::Full, Form::Short] {
-            hash.update(format!("{:?}", timeline::screen(&history, form)));
+            hash.update(format!("{:?}", timeline::screen(&history, form, &jiff::tz::TimeZone::UTC)));
         }
     }
 

@@ -4,6 +4,8 @@ mod features;
 
 use std::fmt;
 
+use jiff::tz::TimeZone;
+
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::reason::{INSTANCE_NOT_RUNNING, INTERRUPTED, NODE_ANSWERS, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF};
@@ -157,19 +159,19 @@ pub fn log_line(recorded: &Recorded, history: &History) -> Text {
     }
 }
 
-/// Every event of an update. A terminal gets each date once, and no revisions.
-pub fn screen(history: &History, form: Form) -> Screen {
+/// Every event of an update. A terminal gets the times of `zone`, each date once, and no revisions.
+pub fn screen(history: &History, form: Form, zone: &TimeZone) -> Screen {
     if form == Form::Full {
         return Screen::of_table(&TITLES, history.recorded().iter().map(|recorded| full_row(recorded, history)));
     }
 
-    let date = |recorded: &Recorded| recorded.at.strftime("%F UTC").to_string();
+    let date = |recorded: &Recorded| recorded.at.to_zoned_datetime(zone.clone()).strftime("%F %Z").to_string();
     let mut screen = Screen::default();
     for day in history.recorded().chunk_by(|a, b| date(a) == date(b)) {
         if let Some(first) = day.first() {
             screen.push(date(first));
         }
-        let rows = day.iter().map(|recorded| short_row(recorded, history));
+        let rows = day.iter().map(|recorded| short_row(recorded, history, zone));
         screen.append(Screen::of_table(&["TIME", "NODE", "EVENT"], rows));
     }
     screen
@@ -184,7 +186,7 @@ fn full_row(recorded: &Recorded, history: &History) -> Vec<Text> {
     cells
 }
 
-fn short_row(recorded: &Recorded, history: &History) -> Vec<Text> {
+fn short_row(recorded: &Recorded, history: &History, zone: &TimeZone) -> Vec<Text> {
     let mut line = Line::with_origin(recorded, history);
     // A cluster's id lists its members' addresses, and can be wider than a terminal unless it wraps between them.
     if let Body::Event(event) = &recorded.body
@@ -193,7 +195,7 @@ fn short_row(recorded: &Recorded, history: &History) -> Vec<Text> {
         line.essence = line.essence.replace(&accepted.cluster_id, &accepted.cluster_id.replace(',', ", "));
     }
 
-    let time = Text::from(line.at.strftime("%T").to_string());
+    let time = Text::from(line.at.to_zoned_datetime(zone.clone()).strftime("%T").to_string());
     let node = Text::from(line.node.as_ref().map_or("", NodeName::as_str));
     let details = details(&line, recorded);
     let separator = if line.essence.is_empty() { "" } else { ": " };

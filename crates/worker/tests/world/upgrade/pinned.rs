@@ -60,7 +60,7 @@ fn the_status_of_every_prefix_and_each_history_stay_the_same() {
                 );
             }
             assert_eq!(history.state().broken, None, "{release}/{file}");
-            hash.update(timeline::screen(&history, Form::Full).to_string());
+            hash.update(timeline::screen(&history, Form::Full, &jiff::tz::TimeZone::UTC).to_string());
         }
         hashes.insert(release, String::from_iter(hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}"))));
     }
