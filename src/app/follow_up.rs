@@ -1,12 +1,17 @@
 //! Resolves `rollback` and `retry` against the event store, and words their refusals.
 
+use std::collections::BTreeSet;
+
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::trust::require_operators;
 use crate::app::{Warn, kept_nodes, recent_updates};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
-use crate::event::{CancelRequested, Event};
+use crate::domain::words::comma_list;
+use crate::event::{CancelRequested, Event, Severity};
 use crate::exit::Exit;
+use crate::lifecycle::state::End;
+use crate::plan::find;
 use crate::ports::{Clock, EventLog};
 use crate::store::tracked::Tracked;
 use crate::update::Update;
@@ -14,6 +19,7 @@ use crate::update::follow_up::{
     self, Candidates, FollowUp, Instruction, KeptNodes, Meaning, Recent, RecentUpdate, Refusal, Resolution, Verb,
 };
 use crate::views::operation::cannot_roll_back;
+use crate::views::plain;
 use crate::views::why::{restart_before_failure, when_it_ends};
 
 /// The meaning of an instruction, with the updates from which it follows.
@@ -172,6 +178,30 @@ impl Resolved {
             nodes.retain(|node| !follow_up.request.resumed(node).is_some_and(|resumed| resumed.done));
         }
         request.apply_command()
+    }
+
+    /// The advice for a retry that lacks a waiver, which its subject had or was rejected for. Only `apply` has `--waive`.
+    pub fn missing_waivers(&self, follow_up: &FollowUp) -> Option<String> {
+        if follow_up.request.spec.rollback_of.is_some() {
+            return None;
+        }
+
+        let state = self.subject.state();
+        let mut codes = BTreeSet::from_iter(state.waivers.iter().map(|waiver| waiver.check.as_str()));
+        if let Some(End::Rejected(rejected)) = &state.end {
+            codes.extend(rejected.reasons.iter().map(|reason| reason.code.as_str()));
+        }
+        codes.retain(|code| find(code).is_some_and(|check| check.waivable && check.severity == Severity::Refuse));
+        codes.retain(|code| follow_up.waivers.iter().all(|kept| kept.check.as_deref() != Some(code)));
+        if codes.is_empty() {
+            return None;
+        }
+
+        let codes = comma_list(codes);
+        let apply = self.apply_command(follow_up);
+        Some(plain(&format!(
+            "The retry has no waiver. If {codes} rejects it, and you accept that risk: {apply} --waive {codes}"
+        )))
     }
 
     /// Says that the subject has nothing to roll back, and which nodes have its new type nevertheless.

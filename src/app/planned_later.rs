@@ -15,17 +15,17 @@ pub(crate) fn is_planned_later(request: &UpdateRequested, clock: &dyn Clock) -> 
     request.supersedes.is_some() || request.starts_after(clock.wall()) || request.spec.start_within_seconds.is_some()
 }
 
-/// [`worker::lasting_refusals`], for a submission.
-pub(crate) async fn lasting_refusals(
+/// [`worker::lasting_findings`], for a submission.
+pub(crate) async fn lasting_findings(
     submission: &Submission,
     commands: &KnownCommands,
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &Arc<dyn Clock>,
-) -> Result<Vec<Reason>, String> {
+) -> Result<worker::LastingFindings, String> {
     let request = &submission.request;
     let spec = commands.resolve(&request.spec, &request.cluster);
-    worker::lasting_refusals(cluster, log, clock, &spec, request, &submission.valid_waivers()).await
+    worker::lasting_findings(cluster, log, clock, &spec, request, &submission.valid_waivers()).await
 }
 
 /// Whether a check that refuses a request now may pass by the time that a worker plans it.

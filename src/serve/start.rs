@@ -16,7 +16,7 @@ use super::ServerState;
 use super::links::link;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
-use crate::app::planned_later::{is_planned_later, lasting_refusals};
+use crate::app::planned_later::{is_planned_later, lasting_findings};
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::app::response::{await_response, rejection};
 use crate::app::submit::{NotSubmitted, SeenCluster, Submitted, submit};
@@ -127,8 +127,8 @@ pub(super) async fn start(
         if is_planned_later(&submission.request, &*server.clock)
             && let Some(handle) = server.handles.get(&submission.request.cluster)
         {
-            match lasting_refusals(&submission, &server.commands, handle, &*server.log, &server.clock).await {
-                Ok(reasons) if !reasons.is_empty() => return Err(NotSubmitted::Refused(reasons)),
+            match lasting_findings(&submission, &server.commands, handle, &*server.log, &server.clock).await {
+                Ok(found) if !found.refusals.is_empty() => return Err(NotSubmitted::Refused(found.refusals)),
                 Ok(_) => {}
                 Err(error) => tracing::warn!(%error, "a request was not checked against the cluster"),
             }

@@ -511,3 +511,32 @@ fn doctor_warns_of_a_server_version_that_can_crash_in_a_loop() {
         assert_eq!(fixture.output_of(&["doctor"]).contains("--waive serverCrashLoop --why"), warns, "{version}");
     }
 }
+
+#[test]
+fn an_upgrade_without_a_backup_warns_when_it_is_booked_and_its_retry_prints_the_apply_that_starts_it() {
+    let fixture = Fixture::with_cluster(crate::support::config("26.0.3"));
+    fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE)));
+    fixture.extend_config(
+        "[commands.upgrade]\ncommand = ['false']\nrestarts = 'process'\nrestart_wait_seconds = 1\n\
+         on_restart_timeout = 'continue'\narguments = { version = '.*' }\n",
+    );
+    let upgrade = ["--run", "upgrade", "--argument", "version=26.1.3"];
+
+    let apply = [&["apply", "--yes", "--waive", "noRecentBackup", "--why", "tested"], &upgrade[..]].concat();
+    assert_outcome(fixture.outcome(&apply), exit::FAILED, &["taskFailed"]);
+
+    let (_, update, advice) = fixture.run(&["retry"]);
+    assert_outcome(
+        fixture.outcome(&["apply", "--update", update.trim(), "--yes"]),
+        exit::REFUSED,
+        &["create-snapshots"],
+    );
+    let (_, command) =
+        advice.lines().find_map(|line| line.split_once("accept that risk: esdb-rollout")).expect(&advice);
+    let pasted = format!("'{}' {command} --yes", env!("CARGO_BIN_EXE_esdb-rollout"));
+    assert_outcome(fixture.program("sh", &["-c", &pasted]).outcome(), exit::FAILED, &["taskFailed"]);
+
+    let tomorrow = (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(24)).to_string();
+    let booking = [&["start", "--not-before", &tomorrow], &upgrade[..]].concat();
+    assert_outcome(fixture.outcome(&booking), 0, &["warning: noRecentBackup"]);
+}

@@ -65,7 +65,7 @@ pub use commands::{AroundNode, Commands, Job, NoCommands, RunResult, Terms, unkn
 pub use discovery::{StartPoint, advance_checkpoint};
 pub use heartbeat::beat_of;
 pub use inventory::read_inventory;
-pub use preview::{Preview, lasting_refusals, preview};
+pub use preview::{LastingFindings, Preview, lasting_findings, preview};
 pub use probe::{Probe, WRITES_PREFIX};
 pub use probe_consent::probe_needs_consent;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT};

@@ -7,7 +7,7 @@ use super::{ClusterHandle, Neighbours};
 use crate::data_losses::load_earlier_updates;
 use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::reason::{self, Code};
-use crate::event::{Reason, UpdateRequested};
+use crate::event::{CheckOutcome, PlannedCheck, Reason, UpdateRequested};
 use crate::lifecycle::limits::SURVEY_TIMEOUT;
 use crate::lifecycle::observed::{Observed, StoreSeen, Survey};
 use crate::plan::{Assessment, ResolvedSpec, Waiver, is_lasting};
@@ -83,18 +83,26 @@ pub async fn preview(
     Box::pin(preview_until(PreviewEnd::SurveyTimeout, cluster, neighbours, log, clock, subject)).await
 }
 
-/// The reasons for which a request will be rejected whenever it is planned.
+/// What a worker will find whenever it plans a request.
+#[derive(Debug)]
+pub struct LastingFindings {
+    pub refusals: Vec<Reason>,
+    /// What refuses a booking once it is due, unless an operator acts before then.
+    pub warnings: Vec<PlannedCheck>,
+}
+
+/// Runs the checks whose result does not depend on when a request is planned.
 ///
 /// # Errors
 /// Describes why the cluster could not be surveyed from here.
-pub async fn lasting_refusals(
+pub async fn lasting_findings(
     cluster: &ClusterHandle,
     log: &dyn EventLog,
     clock: &std::sync::Arc<dyn Clock>,
     spec: &ResolvedSpec,
     request: &UpdateRequested,
     waivers: &[Waiver],
-) -> Result<Vec<Reason>, String> {
+) -> Result<LastingFindings, String> {
     let neighbours = Neighbours::new();
     let subject = Subject { spec, request, waivers, stored: None };
     let preview = preview_until(PreviewEnd::MembersObserved, cluster, &neighbours, log, clock, subject);
@@ -102,14 +110,21 @@ pub async fn lasting_refusals(
         return Err(format!("the nodes or EC2 did not respond within {} s", LASTING_TIMEOUT.as_secs()));
     };
 
+    let refuses_once_due = |check: &&PlannedCheck| {
+        [reason::NO_RECENT_BACKUP, reason::NO_LICENSE].contains(&check.code.as_str())
+            && check.outcome == Some(CheckOutcome::Failed)
+    };
+    let mut warnings = Vec::from_iter(assessment.warnings().filter(refuses_once_due).cloned());
+    warnings.dedup_by(|one, other| one.code == other.code);
+    let refusals = Vec::from_iter(assessment.reasons.into_iter().filter(is_lasting));
+
     // If no member has an instance, this machine probably has other AWS settings than the worker.
-    let lasting = Vec::from_iter(assessment.reasons.into_iter().filter(is_lasting));
-    if !survey.members.is_empty() && !lasting.is_empty() {
-        return Ok(lasting);
+    if !survey.members.is_empty() && !refusals.is_empty() {
+        return Ok(LastingFindings { refusals, warnings });
     }
 
     let mut survey_errors = survey.reasons.into_iter().map(|reason| reason.found).chain(survey.missing);
-    survey_errors.next().map_or(Ok(Vec::new()), Err)
+    survey_errors.next().map_or(Ok(LastingFindings { refusals: Vec::new(), warnings }), Err)
 }
 
 /// Like [`preview`], but returns at `end` at the latest.

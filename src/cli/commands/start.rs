@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
 use crate::app::missing_worker::missing_worker;
-use crate::app::planned_later::{is_planned_later, lasting_refusals};
+use crate::app::planned_later::{is_planned_later, lasting_findings};
 use crate::app::request::Submission;
 use crate::app::submit::{NotSubmitted, SeenCluster, seen_types, submit};
 use crate::app::unfinished::Replacement;
@@ -33,8 +33,8 @@ use crate::cli::queries::heard::reader;
 use crate::cli::queries::moved_booking::{read_submission, refuse_if_outdated};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, NodeTypes, UpdateId};
-use crate::event::UpdateRequested;
 use crate::event::window::{is_open, next_opening};
+use crate::event::{PlannedCheck, UpdateRequested};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::store::tracked::Tracked;
@@ -219,13 +219,17 @@ async fn check_against_the_cluster<Access: Future<Output = Result<(ClusterHandle
 
     let (checked, types) = match connect(request.cluster.clone()).await {
         Ok((handle, clock)) => {
-            tokio::join!(lasting_refusals(submission, commands, &handle, log, &clock), seen_types(&handle, request))
+            tokio::join!(lasting_findings(submission, commands, &handle, log, &clock), seen_types(&handle, request))
         }
         Err(error) => (Err(error), NodeTypes::new()),
     };
     match checked {
-        Ok(reasons) if !reasons.is_empty() => return Err(NotSubmitted::Refused(reasons)),
-        Ok(_) => {}
+        Ok(found) if !found.refusals.is_empty() => return Err(NotSubmitted::Refused(found.refusals)),
+        Ok(found) => {
+            for PlannedCheck { code, found, remedy, .. } in found.warnings {
+                note(&plain(&format!("warning: {code}: {found}; {}", remedy.unwrap_or_default())));
+            }
+        }
         Err(error) => {
             let risk = match request.supersedes {
                 Some(old) => format!("update {old} may end even if it is rejected"),

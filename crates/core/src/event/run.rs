@@ -33,6 +33,11 @@ impl Run {
         if self.expect_version.is_some() || !restarts_its_node {
             return self.expect_version.as_deref();
         }
+        self.named_release()
+    }
+
+    /// The argument `version`, if it can be a server's release.
+    pub(crate) fn named_release(&self) -> Option<&str> {
         self.arguments.get("version").map(String::as_str).filter(|version| ServerVersion::is_supported_release(version))
     }
 }

@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use super::check::CheckInput;
 use super::finding::Finding;
-use super::upgrade::{failed_once_due, is_under_way};
+use super::upgrade::{failed_once_due, has_the_version, is_under_way};
 use crate::domain::inspection::{Backups, Snapshot};
 use crate::domain::verdict::MemberVerdict;
 use crate::domain::words::shell_word;
@@ -41,13 +41,17 @@ pub(super) fn check(input: &CheckInput<'_>) -> Finding {
     match backed_up(input, backups, is_recent) {
         Some(member) => failed_once_due(input, format!("the backup of {} is still pending", member.node))
             .advising(WANTED, "wait until its snapshots are completed, which can take hours, and plan again"),
-        None => failed_once_due(input, "no node has a backup from the two days before the start".into()),
+        None => {
+            let target = input.spec.expected_version().unwrap_or_default();
+            failed_once_due(input, format!("no node has a backup from the two days before its server gets {target}"))
+        }
     }
 }
 
 fn changes_a_release_line(input: &CheckInput<'_>) -> bool {
     let Some(target) = input.spec.upgrade_target() else { return false };
-    let selected = input.members.iter().filter(|member| input.order.contains(&member.node));
+    let selected =
+        input.members.iter().filter(|member| input.order.contains(&member.node) && !has_the_version(input, member));
     // Gossip may have no version for a member that is down.
     let mut known = selected.filter(|member| member.version.is_some() || input.responds(&member.node));
     known.any(|member| !target.shares_its_line_with(member.version.as_deref()))
@@ -71,8 +75,8 @@ fn backed_up<'a>(
 
 /// The command of docs/how-to/back-up.md, for a follower if one is in service.
 pub(super) fn remedy(input: &CheckInput<'_>) -> Option<String> {
-    let serving = input.members.iter().filter(|member| input.verdict(&member.node) == MemberVerdict::Serving);
-    let member = serving.min_by_key(|member| member.role != Role::Follower)?;
+    let is_serving = |member: &PlannedMember| input.verdict(&member.node) == MemberVerdict::Serving;
+    let member = input.members.iter().min_by_key(|member| (!is_serving(member), member.role != Role::Follower))?;
 
     let name = format!("{}-{}", input.request.cluster, input.observed.wall.strftime("%Y-%m-%dT%H%M%SZ"));
     let tags = shell_word(&format!("ResourceType=snapshot,Tags=[{{Key=Backup,Value={name}}}]"));

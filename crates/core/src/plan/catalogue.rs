@@ -138,7 +138,7 @@ pub const CATALOGUE: &[Check] = &[
         "the version to install is no downgrade",
         "no node with a later version than the expected one, because an older server may not open its database",
         "correct the version; to go back after an upgrade, follow docs/how-to/undo-an-upgrade.md; if the argument is \
-         not the server's version, name that with --expect-version"]).only(Tasks),
+         not the server's version, see docs/how-to/run-a-command.md"]).only(Tasks),
     check(Theme::Request, Code::CLOCK_DIFFERS, Refuse(MayClear), W, Cluster(environment::clock), [
         "clock is accurate",
         "a clock within a minute of AWS's; without a window or start time, it only warns",

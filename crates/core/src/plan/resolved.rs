@@ -133,15 +133,20 @@ impl ResolvedSpec {
     /// The server version that a command must leave on each node.
     pub fn expected_version(&self) -> Option<&str> {
         let Operation::Run(run) = self.operation() else { return None };
-        run.expected_version(matches!(self.command, Some(Ok(declared)) if declared >= Disruption::Process))
+        let expected =
+            run.expected_version(matches!(self.command, Some(Ok(declared)) if declared >= Disruption::Process))?;
+
+        // `--expect-version 26` must not hide that the argument names 26.2.3.
+        let release = run.named_release().filter(|release| ServerVersion::satisfies(release, expected));
+        Some(release.unwrap_or(expected))
     }
 
-    /// The version to which the nodes are restarted, if the operation names one.
+    /// The release line to which the nodes are restarted, if the operation names one. `26` counts as 26.0.
     pub fn upgrade_target(&self) -> Option<ServerVersion> {
         if self.disruption() == Disruption::None {
             return None;
         }
-        ServerVersion::parse(self.expected_version()?)
+        ServerVersion::parse(&format!("{}.0", self.expected_version()?))
     }
 
     /// Validates the request independently of the cluster's state.

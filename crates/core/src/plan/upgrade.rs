@@ -41,7 +41,7 @@ pub(super) fn expected_version_differs(input: &CheckInput<'_>) -> Finding {
     }
 }
 
-fn has_the_version(input: &CheckInput<'_>, member: &PlannedMember) -> bool {
+pub(super) fn has_the_version(input: &CheckInput<'_>, member: &PlannedMember) -> bool {
     let versions = member.version.as_deref().zip(input.spec.expected_version());
     versions.is_some_and(|(version, expected)| ServerVersion::satisfies(version, expected))
 }

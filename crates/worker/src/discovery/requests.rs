@@ -23,7 +23,7 @@ use crate::store::requests::is_trusted;
 use crate::survey::first_gossip;
 use crate::update::Update;
 use crate::update::admission::{Cancellation, Candidate, Cause, Verdict};
-use crate::{ClusterHandle, Shared, Worker, lasting_refusals, resolve_spec};
+use crate::{ClusterHandle, Shared, Worker, lasting_findings, resolve_spec};
 
 /// The longest sleep of a booking, because the wall clock may be set, or the machine may sleep, meanwhile.
 const LONGEST_SLEEP: Duration = Duration::from_mins(1);
@@ -288,8 +288,8 @@ async fn mistakes(Served { worker, handle, folded, spec, candidate }: Served<'_>
         return Vec::new();
     }
 
-    match lasting_refusals(handle, &*worker.log, &worker.clock, spec, request, &folded.state().waivers).await {
-        Ok(reasons) => reasons.into_iter().filter(|reason| MISTAKES.contains(&reason.code.as_str())).collect(),
+    match lasting_findings(handle, &*worker.log, &worker.clock, spec, request, &folded.state().waivers).await {
+        Ok(found) => found.refusals.into_iter().filter(|reason| MISTAKES.contains(&reason.code.as_str())).collect(),
         Err(error) => {
             tracing::info!(update = %candidate.id, error, "the request was not checked against the cluster");
             Vec::new()

@@ -128,6 +128,7 @@ async fn the_argument_of_a_restarting_command_is_its_expected_version() {
         ("upgrade", "26.0.2", None, Some("26.0.2"), "refuses"),
         ("upgrade", "24.10.14", None, Some("24.10.14"), "refuses"),
         ("upgrade", "24.10.14", Some("26.0"), Some("26.0"), "nothing"),
+        ("upgrade", "26.0.2", Some("26"), Some("26.0.2"), "refuses"),
         ("upgrade", "24.10", None, None, "nothing"),
         ("upgrade", "24.10.14-1", None, None, "nothing"),
         ("upgrade", "23.9.1", None, None, "nothing"),
@@ -211,6 +212,7 @@ async fn only_a_move_to_another_release_line_asks_for_snapshots() {
         (request(json!({ "run": { "command": "patch" } })), false),
         (upgrade("26.0.4"), false),
         (upgrade("26.1.3"), true),
+        (request(json!({ "run": { "command": "image", "expectVersion": "27" } })), true),
     ] {
         let spec = resolved(&rig, &request);
         let preview = preview(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await;

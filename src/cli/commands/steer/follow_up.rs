@@ -282,6 +282,9 @@ async fn report_follow_up(
     let replaces = request.supersedes.map(|old| format!("; update {old} ends first, with every node running"));
     ignore_broken_pipe(print(&update.to_string()))?;
     note(&format!("a new update was requested: {}{}", describe(follow_up), replaces.unwrap_or_default()));
+    if let Some(advice) = resolved.missing_waivers(follow_up) {
+        note(&advice);
+    }
 
     let delays = Delays { start: not_yet(request, clock.wall(), clock.zone()), freeze: None };
     let subject = resolved.subject.state();

@@ -144,6 +144,7 @@ fn note_request(update: UpdateId, resolved: &Resolved, follow_up: &FollowUp) {
     let headline = Text::from(format!("Requested: {} (", describe(follow_up))).then(Text::id(update)).then(")");
     let mut screen = Screen::of_lines([headline]);
     screen.push_all(resolved.caveat(follow_up));
+    screen.push_all(resolved.missing_waivers(follow_up));
     if follow_up.request.not_before.is_some() {
         screen.append(start_without_waiting(resolved, follow_up, RetryStage::PickedUp(update)));
     }
