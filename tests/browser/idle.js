@@ -117,7 +117,7 @@ export async function assertFailedPatch(page, cluster) {
 }
 
 /** Plans `audit` for a local time, and leaves the plan open. */
-async function planBooking(/** @type {Page} */ page, /** @type {string} */ time) {
+async function planBooking(/** @type {Page} */ page, /** @type {string} */ time, hasGates = false) {
   const dialog = page.getByRole('dialog');
   await openForm(page);
   await dialog.getByLabel('Operation').selectOption('Command: audit');
@@ -128,6 +128,7 @@ async function planBooking(/** @type {Page} */ page, /** @type {string} */ time)
   await dialog.getByLabel('Start time').fill(time);
   assert.ok(await dialog.getByText('in the time zone Europe/Madrid').isVisible());
   assert.ok(!(await dialog.getByLabel('Require approval').isChecked()));
+  await dialog.getByLabel('Wait for approval before each node').setChecked(hasGates);
   await dialog.getByRole('button', { name: 'Show plan' }).click();
   await dialog.getByText('Until then, other updates of sim can run').waitFor();
   await dialog.getByLabel('Reason').fill('booked');
@@ -142,14 +143,14 @@ async function planBooking(/** @type {Page} */ page, /** @type {string} */ time)
 export async function assertBooking(page, cluster) {
   const year = new Date().getFullYear() + 1;
   await open(page, cluster);
-  await planBooking(page, `${year}-07-01T02:00`);
+  await planBooking(page, `${year}-07-01T02:00`, true);
   const [sent] = await Promise.all([
     page.waitForRequest((request) => request.method() === 'PUT'),
     submit(page, 'Schedule this update'),
   ]);
   const { run, notBefore, planDigest, gates } = sent.postDataJSON();
   assert.deepEqual([run, notBefore], [{ command: 'audit' }, `${year}-07-01T00:00:00.000Z`]);
-  assert.deepEqual([planDigest, gates], [undefined, undefined]);
+  assert.deepEqual([planDigest, gates], [undefined, ['eachNode']]);
 
   const bookings = page.getByRole('region', { name: 'Bookings' });
   await bookings.getByText(`1 Jul ${year}, 02:00`).waitFor();

@@ -15,7 +15,7 @@ const GATES = { beforeLeader: 'before the leader', afterFirst: 'after the first 
 const FIELDS = {
   '--canary': 'Canary',
   '--fallback-types': 'Fallback types',
-  eachNode: 'Require approval before each node',
+  eachNode: 'Wait for approval before each node',
   '--nodes': 'Nodes',
   '--not-before': 'Start time',
   '--window': 'Maintenance window',
