@@ -536,7 +536,6 @@ fn an_upgrade_without_a_backup_warns_when_it_is_booked_and_its_retry_prints_the_
     let pasted = format!("'{}' {command} --yes", env!("CARGO_BIN_EXE_esdb-rollout"));
     assert_outcome(fixture.program("sh", &["-c", &pasted]).outcome(), exit::FAILED, &["taskFailed"]);
 
-    let tomorrow = (jiff::Timestamp::now() + jiff::SignedDuration::from_hours(24)).to_string();
-    let booking = [&["start", "--not-before", &tomorrow], &upgrade[..]].concat();
+    let booking = [&["start", "--not-before", "2040-01-01T00:00:00Z"], &upgrade[..]].concat();
     assert_outcome(fixture.outcome(&booking), 0, &["warning: noRecentBackup"]);
 }
