@@ -128,7 +128,7 @@ fn follow_the_readme(is_secure: bool) {
     let (code, output) = fixture.outcome(&plan);
     assert_eq!(code, 0, "{output}");
     assert!(output.starts_with("READY"), "{output}");
-    for part in ["`allow_writes = true`", "esdb-3", " apply --target-type"] {
+    for part in ["so it needs consent", "esdb-3", " apply --target-type"] {
         assert!(output.contains(part), "{output}");
     }
     assert_eq!(events(&fixture), events_before, "setup and plan write nothing");

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use esdb_rollout::domain::inspection::ScheduledEvent;
+use esdb_rollout::ports::{Clock, SystemClock};
 use serde_json::Value;
 
 use crate::fixture::process::assert_outcome;
@@ -327,7 +328,9 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     let (_, unknown) = json_plan(&fixture, &["--run", "nosuch"]);
     assert!(unknown["reasons"][0]["remedy"].as_str().unwrap().contains("must be restarted"), "{unknown}");
 
-    // A valid command has the digest that it had without the section.
+    // A valid command has the digest that it had without the section. It is now known to be an upgrade.
+    assert_eq!(json_plan(&fixture, &upgrade).1["reasons"][0]["code"], "noRecentBackup");
+    fixture.world().with(|w| w.back_up(0, SystemClock::start().wall()));
     let (code, plan) = json_plan(&fixture, &upgrade);
     assert_eq!(code, 0);
     assert_eq!(plan["verdict"], "ready");

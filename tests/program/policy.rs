@@ -134,15 +134,16 @@ async fn update_without(denied: BTreeSet<String>, strategy: &str) -> Option<Vec<
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
     let all = actions(&with_every_feature(), "ec2");
-    let mut tested = BTreeSet::new();
+    // Every policy allows commands. The worker's tests show that an upgrade needs this action.
+    let mut tested = BTreeSet::from(["DescribeSnapshots".to_owned()]);
 
     // Each row has the value of `--operations`, its strategy, and the number of EC2 actions that its policy allows.
     for (options, strategy, action_count) in [
-        ("resize", "Ec2InstanceTypeUpdate", 11),
-        ("restart", "Ec2InstanceRestart", 10),
-        ("reboot", "Ec2InstanceReboot", 9),
-        ("scavenge", "Scavenge", 8),
-        ("restart --hold-capacity", "Ec2InstanceRestartWithCapacity", 13),
+        ("resize", "Ec2InstanceTypeUpdate", 12),
+        ("restart", "Ec2InstanceRestart", 11),
+        ("reboot", "Ec2InstanceReboot", 10),
+        ("scavenge", "Scavenge", 9),
+        ("restart --hold-capacity", "Ec2InstanceRestartWithCapacity", 14),
     ] {
         let allowed = actions(&statements(OFFLINE, &format!("{WITHOUT_DISCOVERY} --operations {options}")), "ec2");
         assert_eq!(allowed.len(), action_count, "{options}: {allowed:?}");

@@ -265,7 +265,7 @@ fn a_list_of_steps_concerns_one_update() {
     assert!(of_the_other.contains("esdb-rollout approve") && !of_the_other.contains("rollout retry"), "{shown}");
     let (_, heading) = of_the_other.split_once("For update ").expect(&shown);
     let (other, _) = heading.split_once(":\nNext: ").expect(&shown);
-    assert!(of_the_other.contains(&format!("update {other}: the update is waiting for approval")), "{shown}");
+    assert!(of_the_other.contains(&format!("update {other}: approvalAwaited: approval required")), "{shown}");
     assert!(of_the_patch.contains(&format!("esdb-rollout cancel {other}")), "{shown}");
     assert!(of_the_patch.contains("Next: ") && of_the_patch.contains("esdb-rollout retry"), "{shown}");
 }
