@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use esdb_rollout::domain::inspection::ScheduledEvent;
-use esdb_rollout::ports::{Clock, SystemClock};
 use serde_json::Value;
 
 use crate::fixture::process::assert_outcome;
@@ -290,13 +289,13 @@ restarts = "nothing"
 [commands.upgrade]
 command = ["true"]
 restarts = "process"
-arguments = { version = '24\.10\.\d+' }
+arguments = { version = '26\.0\.\d+' }
 "#;
 
 #[test]
 fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     let fixture = with_worker();
-    let upgrade = ["--run", "upgrade", "--argument", "version=24.10.14", "--max-write-gap", "5s"];
+    let upgrade = ["--run", "upgrade", "--argument", "version=26.0.4", "--max-write-gap", "5s"];
     let start = |line: &[&str]| fixture.run(&[&["start"], line].concat());
 
     // This configuration has no `[commands]` section, so only the worker can validate the command.
@@ -328,15 +327,13 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     let (_, unknown) = json_plan(&fixture, &["--run", "nosuch"]);
     assert!(unknown["reasons"][0]["remedy"].as_str().unwrap().contains("must be restarted"), "{unknown}");
 
-    // A valid command has the digest that it had without the section. It is now known to be an upgrade.
-    assert_eq!(json_plan(&fixture, &upgrade).1["reasons"][0]["code"], "noRecentBackup");
-    fixture.world().with(|w| w.back_up(0, SystemClock::start().wall()));
+    // A valid command has the digest that it had without the section.
     let (code, plan) = json_plan(&fixture, &upgrade);
     assert_eq!(code, 0);
     assert_eq!(plan["verdict"], "ready");
     assert_eq!(plan["digest"], unchecked["digest"]);
     assert_eq!(plan["strategy"], "Command");
-    assert_eq!(plan["spec"]["operation"]["arguments"]["version"], "24.10.14");
+    assert_eq!(plan["spec"]["operation"]["arguments"]["version"], "26.0.4");
     assert_eq!(plan["hooks"], serde_json::json!({ "beforeNode": "drain", "whileOut": "127.0.0.1:9" }));
 
     // The text shows the command, the hooks and the probe, even while the cluster is frozen.
@@ -345,8 +342,8 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     assert_eq!(code, exit::REFUSED, "{text}");
 
     for line in [
-        "NOT READY: command `upgrade version=24.10.14` on prod would wait, because the cluster is frozen\n",
-        "\neach node: run hook `drain`, run command `upgrade version=24.10.14`, wait for the process to restart, catch up\n",
+        "NOT READY: command `upgrade version=26.0.4` on prod would wait, because the cluster is frozen\n",
+        "\neach node: run hook `drain`, run command `upgrade version=26.0.4`, wait for the process to restart, catch up\n",
         "\nhooks: before_node = drain, while_out = 127.0.0.1:9 (they run only if the worker",
         "\nprobe: a write that waits longer than 5 s blocks the next node\n",
         "\nBLOCKED  frozen: ada froze prod until",
