@@ -67,7 +67,8 @@ fn missing_permissions_are_reported_and_no_node_is_stopped() {
     // Such a user still gets the plan's steps.
     let _worker = fixture.worker();
     let plan = || fixture.outcome(&["--config", &config_as(&fixture, "app"), "plan", "--target-type", "m6i.xlarge"]);
-    let expected = ["INCOMPLETE: ", "nodeUserDenied", "m6i.large → m6i.xlarge", "inMemoryDatabase"];
+    let expected =
+        ["INCOMPLETE: ", "nodeUserDenied", "m6i.large → m6i.xlarge", "not checked yet", "(inMemoryDatabase)"];
     crate::fixture::process::assert_outcome(plan(), exit::REFUSED, &expected);
 
     let wrong = fixture.read(FILE).replace("sim-worker.cred", "sim-wrong.cred");

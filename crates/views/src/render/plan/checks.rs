@@ -71,7 +71,8 @@ impl PlanView {
     /// A refusal often makes other checks unknown, for example if the target type does not exist. Their details are
     /// hidden until the refusal is fixed.
     pub(super) fn is_moot(&self, check: &PlannedCheck) -> bool {
-        self.needs_a_fix() && check.outcome == Some(CheckOutcome::Unknown) && check.waived_by.is_none()
+        let is_hindered = self.needs_a_fix() || self.only_lacks_node_access();
+        is_hindered && check.outcome == Some(CheckOutcome::Unknown) && check.waived_by.is_none()
     }
 
     /// Whether a check is unknown on a member that is down. Such checks are listed under that member's warning.
