@@ -337,7 +337,8 @@ async fn apply_ends_a_cancelled_update_of_another_cluster_once_that_is_stopped()
     copy.append(CancelRequested::default().into(), 2).await;
     let apply = async |number| {
         let (_stop, stopped) = watch::channel(Stop::No);
-        let worker = copy.worker(number).run_update(Scripts::new(&copy, false), "prod".into(), copy.update, stopped);
+        let worker =
+            copy.worker(number).run_update(Scripts::new(&copy, false, false), "prod".into(), copy.update, stopped);
         timeout(Duration::from_secs(180), worker).await
     };
 

@@ -235,7 +235,12 @@ async fn assert_finished(name: &str, events: &[StoredEvent], cut: usize, effect:
         rig.world.with(|w| _ = w.add_to_group("esdb-prod", 0..3));
     }
     let truth = rig.watch_truth();
-    let scripts = Scripts::new(&rig, name.ends_with("hooks"));
+    // A request that has no plan yet gets today's checks. One that has a plan needs neither a backup nor its version.
+    let is_unplanned = events[..cut].iter().all(|event| event.event_type != "UpdatePlanned");
+    if is_unplanned {
+        rig.world.with(|w| w.back_up(0, rig.clock.wall()));
+    }
+    let scripts = Scripts::new(&rig, name.ends_with("hooks"), is_unplanned);
     let processes = |w: &mut World| [0, 1, 2].map(|n| w.process_id(n));
     let processes_before = rig.world.with(processes);
 

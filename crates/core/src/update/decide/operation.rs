@@ -334,7 +334,14 @@ impl DecisionContext<'_> {
     fn missed_effect(&self, current: &NodeUpdate) -> Option<String> {
         match &self.update.spec.operation {
             Operation::Reboot => current.ran_on().then(|| super::reboot::not_restarted(&current.node)),
-            Operation::Run(_) => {
+            Operation::Run(run) => {
+                // A release that planned without the default of the expected version also ran without it.
+                let checks = &self.state.plan.as_ref()?.checks;
+                let was_planned_with_it = checks.iter().any(|check| check.code == reason::LATER_VERSION_INSTALLED);
+                if run.expect_version.is_none() && !was_planned_with_it {
+                    return None;
+                }
+
                 let expected = self.update.expected_version(&self.signals.setup.spec)?;
                 let entry = self.observed.watch.node(&current.node).and_then(|track| track.last_own());
                 let version = entry.and_then(|entry| entry.version.as_deref()).unwrap_or("an unreported version");

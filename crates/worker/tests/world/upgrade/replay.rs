@@ -34,6 +34,8 @@ pub fn recorded_world() -> Rig {
 pub struct Scripts {
     world: SimWorld,
     has_hooks: bool,
+    /// Whether `upgrade` installs its version. It did not in the recordings.
+    installs: bool,
     /// The node and id of each run of a command.
     pub runs: Mutex<BTreeSet<(NodeName, Uuid)>>,
     pub drained: Mutex<BTreeSet<NodeName>>,
@@ -42,10 +44,11 @@ pub struct Scripts {
 }
 
 impl Scripts {
-    pub fn new(rig: &Rig, has_hooks: bool) -> Arc<Self> {
+    pub fn new(rig: &Rig, has_hooks: bool, installs: bool) -> Arc<Self> {
         Arc::new(Self {
             world: rig.world.clone(),
             has_hooks,
+            installs,
             runs: Mutex::default(),
             drained: Mutex::default(),
             scavenge: Mutex::default(),
@@ -62,6 +65,9 @@ impl Scripts {
             _ => _ = self.runs.lock().unwrap().insert((node, id)),
         }
         if command == "upgrade" {
+            if self.installs {
+                self.world.with(|w| w.install((0..3).find(|n| *w.instance_of(*n) == instance).unwrap(), "24.10.14"));
+            }
             self.world.with(|w| w.reboot_instance(&instance)).unwrap();
         }
         command != "fails"

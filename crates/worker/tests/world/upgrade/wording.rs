@@ -96,7 +96,7 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
             assert_eq!(last_row(history(&changed)), last_row(history(&events)));
 
             let rig = recorded_world();
-            replay(&rig, &Scripts::new(&rig, false), &changed).await;
+            replay(&rig, &Scripts::new(&rig, false, false), &changed).await;
             let _worker = rig.spawn(1);
             assert_eq!(remedy(&rig).await, original);
         }
@@ -140,7 +140,7 @@ async fn a_freeze_is_recognised_by_its_revision_and_not_by_its_text() {
         [(|delay| delay["detail"] = "reworded".into(), 1), (|delay| delay["freezeRevision"] = 7.into(), 2)];
     for (edit, delays) in rows {
         let rig = frozen_world().await;
-        replay(&rig, &Scripts::new(&rig, false), &edited(&events, edit)).await;
+        replay(&rig, &Scripts::new(&rig, false, false), &edited(&events, edit)).await;
         let _worker = rig.spawn(1);
         rig.until("WorkerAssigned", 2).await;
         tokio::time::sleep(Duration::from_secs(300)).await;
