@@ -61,16 +61,21 @@ pub(super) fn instance_status(world: &mut World, parameters: &Parameters) -> Res
     Ok(element("instanceStatusSet", &set))
 }
 
-pub(super) fn volumes(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+/// The values of the one filter that the simulator supports for this kind of resource.
+fn only_filter(parameters: &Parameters, kind: &str, supported: &str) -> Result<Vec<String>, Ec2Fault> {
     let filters = parameters.filters();
-    let [(name, ids)] = filters.as_slice() else {
-        return Err(fault("InvalidParameterValue", "the simulated EC2 requires exactly one volume filter"));
+    let [(name, values)] = filters.as_slice() else {
+        return Err(fault("InvalidParameterValue", format!("the simulated EC2 requires exactly one {kind} filter")));
     };
-    if name != "attachment.instance-id" {
+    if name != supported {
         return Err(invalid_filter(name));
     }
+    Ok(values.clone())
+}
 
-    let ids: Vec<InstanceId> = ids.iter().cloned().map(InstanceId).collect();
+pub(super) fn volumes(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
+    let ids = only_filter(parameters, "volume", "attachment.instance-id")?;
+    let ids: Vec<InstanceId> = ids.into_iter().map(InstanceId).collect();
     let volumes = world.volumes(&ids)?;
     let attachments = world.attached_volumes(&ids)?;
 
@@ -97,15 +102,8 @@ pub(super) fn volumes(world: &mut World, parameters: &Parameters) -> Result<Stri
 }
 
 pub(super) fn snapshots(world: &mut World, parameters: &Parameters) -> Result<String, Ec2Fault> {
-    let filters = parameters.filters();
-    let [(name, volumes)] = filters.as_slice() else {
-        return Err(fault("InvalidParameterValue", "the simulated EC2 requires exactly one snapshot filter"));
-    };
-    if name != "volume-id" {
-        return Err(invalid_filter(name));
-    }
-
-    let snapshots = world.snapshots(volumes)?;
+    let volumes = only_filter(parameters, "snapshot", "volume-id")?;
+    let snapshots = world.snapshots(&volumes)?;
     let (page, next) = paged(&snapshots, parameters)?;
     let mut set = String::new();
     for snapshot in page {

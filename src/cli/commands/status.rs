@@ -162,13 +162,14 @@ pub async fn execute(
         StatusOutput::Table => {
             // If the freeze is blocking the update, the status already shows the freeze as the reason for waiting.
             let is_frozen = account.progress.waiting.as_ref().is_some_and(|why| why.code == FROZEN);
-            let freezes = Vec::from_iter(freezes.lines(clock).filter(|_| !is_frozen));
+            if !is_frozen {
+                account.add_notes(freezes.lines(clock));
+            }
+
             let mut notes = scheduled;
             if observed.is_led() {
                 notes.extend(kept_nodes_note(&observed.tracked, log, clock).await);
             }
-
-            account.add_notes(freezes);
             ignore_broken_pipe(show_status(&account, notes, Output::Table))?;
         }
         StatusOutput::Json => ignore_broken_pipe(print(&freezes.status_json(&account)?))?,
