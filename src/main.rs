@@ -1,10 +1,9 @@
-//! The `esdb-rollout` binary: starts the async runtime, runs the command, and maps its result to an exit code.
+//! The `esdb-rollout` binary: starts the async runtime, and runs the command.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
-use esdb_rollout::cli::failure::Failure;
-use esdb_rollout::cli::{log_lines, note, signals};
+use esdb_rollout::cli::{note, program};
 use esdb_rollout::exit::Exit;
 
 fn main() -> ExitCode {
@@ -15,21 +14,8 @@ fn main() -> ExitCode {
             return Exit::Other.into();
         }
     };
-    let result = runtime.block_on(run());
+    let exit = runtime.block_on(program());
     // The client library may keep idle connections open. There is no need to wait for them.
     runtime.shutdown_timeout(Duration::from_millis(200));
-
-    match result {
-        Ok(exit) => exit.into(),
-        Err(Failure::BrokenPipe) => Failure::BrokenPipe.exit().into(),
-        Err(failure) => {
-            note(&format!("{}error: {failure}", log_lines::mark_of_errors()));
-            failure.exit().into()
-        }
-    }
-}
-
-async fn run() -> Result<Exit, Failure> {
-    signals::handle_as_process_one()?;
-    esdb_rollout::cli::program().await
+    exit.into()
 }

@@ -67,11 +67,6 @@ impl Configured {
         }
     }
 
-    /// Records the user's consent to the first write to a cluster.
-    pub(crate) fn allow_writes_to(&self, cluster: &ClusterName) {
-        self.writable.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.clone());
-    }
-
     /// The secret that a command lacks, if it uses `ssm.sh` and this process has no other AWS credentials.
     pub(crate) fn withheld_aws_secret(&self, cluster: &ClusterName, command: &str) -> Option<WithheldSecret> {
         let command = self.commands.get(command)?;
@@ -153,6 +148,10 @@ impl Commands for Configured {
 
     fn client(&self, cluster: &ClusterName) -> Option<Arc<dyn EventLog>> {
         self.clients.get(cluster).cloned()
+    }
+
+    fn allow_writes_to(&self, cluster: &ClusterName) {
+        self.writable.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.clone());
     }
 
     fn may_write_to(&self, cluster: &ClusterName) -> bool {

@@ -17,6 +17,7 @@ use crate::store::protection::{StoreTerms, protect};
 use crate::store::streams::REVIEW_STREAM;
 use crate::store::tracked::Tracked;
 use crate::views::update_state::UpdateState;
+use crate::views::{Suggestion, Text, text};
 use crate::worker::{FailuresReviewed, REVIEWED};
 
 /// Maximum attempts when an append's outcome is unknown or the event store has no leader. Each attempt takes up to 5 s,
@@ -100,12 +101,11 @@ pub(crate) async fn require_protection(
 ) -> Result<(), Failure> {
     match with_retries(|| protect(log, cluster, terms, UpdateId(fresh_id()))).await {
         Ok(None) => Ok(()),
-        Ok(Some(reason)) => {
-            Err(Failure::refused(format!("nothing was started, because {}", reason.found)).with_remedy(reason.remedy))
-        }
+        Ok(Some(reason)) => Err(Failure::refused(format!("nothing was started, because {}", reason.found))
+            .with_remedy(Text::stored(&reason.remedy))),
         Err(error @ AppendError::Denied { .. }) => {
             Err(Failure::refused(format!("nothing was started, because write access cannot be restricted: {error}"))
-                .with_remedy("for the cause and its fix, run `esdb-rollout doctor`"))
+                .with_remedy(text!("for the cause and its fix, run `{}`", Suggestion::Bare("doctor"))))
         }
         Err(error) => Err(Failure::from(error).during("restricting write access")),
     }
@@ -157,5 +157,5 @@ pub async fn append_command(
 /// The error for a command to an update that has ended.
 pub(crate) fn already_ended(Tracked { update, history }: &Tracked) -> Failure {
     Failure::refused(format!("update {update} has already ended ({})", UpdateState::of_ended(history.update()).word()))
-        .with_remedy("start a new one with `esdb-rollout apply`")
+        .with_remedy(text!("start a new one with `{}`", Suggestion::Bare("apply")))
 }

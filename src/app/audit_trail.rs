@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures::StreamExt;
 use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 use crate::app::Warn;
 use crate::app::failure::Failure;
@@ -16,11 +17,11 @@ use crate::ports::{Clock, EventLog, ReadError, StoredEvent};
 use crate::store::index;
 use crate::store::reads::{UNTIMED, read_all};
 use crate::store::streams::{REVIEW_STREAM, freeze_stream};
-use crate::store::tracked::CONCURRENT_READS;
+use crate::store::tracked::{CONCURRENT_READS, Tracked};
 use crate::update::History;
 use crate::views::attribution::Attribution;
 use crate::views::origins::is_refused;
-use crate::views::timeline::Line;
+use crate::views::timeline::{Line, exact_time};
 
 /// A cluster's commands, assignments, ends, freezes and thaws.
 #[derive(Default)]
@@ -29,6 +30,16 @@ pub struct AuditTrail {
     pub rows: Vec<AuditRow>,
     /// The errors of the streams that are left out.
     pub unreadable: Vec<ReadError>,
+    /// The updates that were requested, running or ended in the period.
+    pub updates: Vec<AuditedUpdate>,
+    /// The streams whose earlier events may have been deleted within the period, with the time of their first event.
+    pub truncated: Vec<(StreamName, Timestamp)>,
+}
+
+pub struct AuditedUpdate {
+    pub tracked: Tracked,
+    /// How much of its history is deleted or unreadable.
+    pub missing: Option<String>,
 }
 
 pub struct AuditRow {
@@ -38,6 +49,8 @@ pub struct AuditRow {
     pub details: String,
     /// Whether `stored` is an admission event that stands for a deleted history.
     pub is_history_deleted: bool,
+    /// Whether `stored` is an earlier request, which explains the later rows of its update.
+    pub is_before_the_period: bool,
 }
 
 /// An update that may have events in the period.
@@ -47,17 +60,11 @@ struct Candidate {
     is_of_the_cluster: bool,
     /// Its first admission event in the period, or else the admission of an update that has not been released.
     admission: Option<StoredEvent>,
-}
-
-/// What is left of an update's stream.
-enum Remains {
-    Nothing,
-    OnlyEarlierEvents,
-    Events(Vec<StoredEvent>),
+    was_released_before: bool,
 }
 
 impl AuditTrail {
-    /// Reads the events that were stored at or after `since`. An update that ended before then costs one read.
+    /// Reads the events that were stored at or after `since`. An update that was released before then is not read.
     ///
     /// # Errors
     /// Fails if the event store is unavailable.
@@ -72,19 +79,25 @@ impl AuditTrail {
 
         let candidates = trail.candidates(log, clock, cluster, since, warn).await?;
         let mut reads = futures::stream::iter(candidates)
-            .map(|(update, candidate)| async move { (update, candidate, read_update(log, update, since).await) })
+            .map(|(update, candidate)| async move {
+                let read = read_update(log, update, since, candidate.admission.is_some()).await;
+                (update, candidate, read)
+            })
             .buffered(CONCURRENT_READS);
         while let Some((update, candidate, read)) = reads.next().await {
-            if let Some(remains) = trail.unless_unreadable(read)? {
-                trail.rows.extend(rows_of_update(update, candidate, remains, cluster, since));
+            match trail.unless_unreadable(read)? {
+                Some(Some(events)) => trail.add_update(update, candidate, events, cluster, since, &clock.zone()),
+                Some(None) => {}
+                None => trail.add_missing(update, "its history is unreadable".to_owned()),
             }
         }
 
         // A review of failed updates applies to every cluster.
         for stream in [freeze_stream(cluster), StreamName::from(REVIEW_STREAM)] {
-            let events = trail.unless_unreadable(read_all(log, &stream, Revision(0)).await)?;
-            let in_period = events.into_iter().flatten().filter(|stored| stored.created >= since);
-            trail.rows.extend(in_period.map(row_without_update));
+            let events = trail.unless_unreadable(read_all(log, &stream, Revision(0)).await)?.unwrap_or_default();
+            trail.note_truncation(events.first(), since);
+            let in_period = events.into_iter().filter(|stored| stored.created >= since);
+            trail.rows.extend(in_period.map(|stored| row_without_update(stored, &clock.zone())));
         }
 
         // The sort is stable, because the events of one append may share their position.
@@ -114,11 +127,17 @@ impl AuditTrail {
             candidates.entry(entry.update).or_default().is_of_the_cluster |= entry.cluster.is_some();
         }
 
+        if listed.as_ref().and_then(|listed| listed.entries.first()).is_some_and(|first| first.revision > Revision(0)) {
+            let first = self.unless_unreadable(log.read(&index::stream(), Revision(0), 1).await)?.unwrap_or_default();
+            self.note_truncation(first.first(), since);
+        }
+
         let admissions = match read_all(log, &cluster.admission_stream(), Revision(0)).await {
             // A login that can read neither, as with a wrong password, finds no update.
             Err(error) if listed.is_none() => return Err(error.into()),
             read => self.unless_unreadable(read)?,
         };
+        self.note_truncation(admissions.iter().flatten().next(), since);
         for stored in admissions.into_iter().flatten() {
             let (update, is_release) = match decode_admission(&stored) {
                 Some(AdmissionEvent::UpdateAdmitted(admission)) => (admission.update, false),
@@ -128,13 +147,84 @@ impl AuditTrail {
 
             let candidate = candidates.entry(update).or_default();
             candidate.is_of_the_cluster = true;
-            if is_release && stored.created < since {
+            candidate.was_released_before = is_release && stored.created < since;
+            if candidate.was_released_before {
                 candidate.admission = None;
             } else if candidate.admission.as_ref().is_none_or(|earlier| earlier.created < since) {
                 candidate.admission = Some(stored);
             }
         }
+        candidates.retain(|_, candidate| !candidate.was_released_before);
         Ok(candidates)
+    }
+
+    fn note_truncation(&mut self, first: Option<&StoredEvent>, since: Timestamp) {
+        if let Some(first) = first
+            && first.revision > Revision(0)
+            && first.created >= since
+        {
+            self.truncated.push((first.stream.clone(), first.created));
+        }
+    }
+
+    fn add_missing(&mut self, update: UpdateId, missing: String) {
+        self.updates.push(AuditedUpdate { tracked: Tracked::empty(update), missing: Some(missing) });
+    }
+
+    fn add_update(
+        &mut self,
+        update: UpdateId,
+        candidate: Candidate,
+        events: Vec<StoredEvent>,
+        cluster: &ClusterName,
+        since: Timestamp,
+        zone: &TimeZone,
+    ) {
+        let history: History = events.iter().map(|stored| decode(stored, UNTIMED)).collect();
+        let request = history.recorded().first().and_then(Recorded::request);
+        if !candidate.is_of_the_cluster && request.is_none_or(|request| request.cluster != *cluster) {
+            return;
+        }
+
+        let row = |stored: &StoredEvent, details| AuditRow {
+            stored: stored.clone(),
+            update: Some(update),
+            details,
+            is_history_deleted: false,
+            is_before_the_period: false,
+        };
+        let mut rows = Vec::new();
+        let mut has_changed = false;
+        for (stored, recorded) in events.iter().zip(history.recorded()) {
+            let is_in_the_period = stored.created >= since;
+            let is_the_request = stored.revision == Revision(0);
+            if is_the_request || (is_in_the_period && is_listed(stored, recorded)) {
+                let refused = if is_refused(recorded.revision, history.recorded()) { "REFUSED: " } else { "" };
+                let details = format!("{refused}{}", Line::with_origin(recorded, &history, zone).essence);
+                rows.push(AuditRow { is_before_the_period: !is_in_the_period, ..row(stored, details) });
+            }
+            has_changed |= is_in_the_period && (is_the_request || recorded.event().is_some_and(is_an_end));
+        }
+        if rows.iter().all(|row| row.is_before_the_period) {
+            rows.clear();
+        }
+
+        // Without an admission, a request that is gone may be of any age.
+        let is_dated = candidate.admission.is_some() || !events.is_empty();
+        let missing = if is_dated { describe_deletion(&events) } else { None };
+        if let Some(admission) = &candidate.admission
+            && let Some(details) = missing.clone()
+        {
+            rows.insert(0, AuditRow { is_history_deleted: true, ..row(admission, details) });
+        }
+        self.rows.extend(rows);
+
+        let state = history.state();
+        let is_cancelled_now = state.end.is_none() && state.cancelled.is_some();
+        let is_running = candidate.admission.is_some() && state.end.is_none();
+        if has_changed || is_cancelled_now || is_running || missing.is_some() {
+            self.updates.push(AuditedUpdate { tracked: Tracked { update, history }, missing });
+        }
     }
 
     /// Notes a stream that cannot be read. An unavailable event store would fail every other read too.
@@ -150,54 +240,25 @@ impl AuditTrail {
     }
 }
 
-async fn read_update(log: &dyn EventLog, update: UpdateId, since: Timestamp) -> Result<Remains, ReadError> {
+/// `None` if the update has neither run in the period, nor an event in it. A deleted history is empty.
+async fn read_update(
+    log: &dyn EventLog,
+    update: UpdateId,
+    since: Timestamp,
+    was_admitted: bool,
+) -> Result<Option<Vec<StoredEvent>>, ReadError> {
     let stream = update.stream();
     match log.read_last(&stream).await {
         // A hard-deleted stream refuses reads.
-        Ok(None) | Err(ReadError::Refused { .. }) => Ok(Remains::Nothing),
-        Ok(Some(last)) if last.created < since => Ok(Remains::OnlyEarlierEvents),
-        Ok(Some(_)) => read_all(log, &stream, Revision(0)).await.map(Remains::Events),
+        Ok(None) | Err(ReadError::Refused { .. }) => Ok(Some(Vec::new())),
+        Ok(Some(last)) if last.created < since && !was_admitted => Ok(None),
+        Ok(Some(_)) => read_all(log, &stream, Revision(0)).await.map(Some),
         Err(error) => Err(error),
     }
 }
 
-fn rows_of_update(
-    update: UpdateId,
-    candidate: Candidate,
-    remains: Remains,
-    cluster: &ClusterName,
-    since: Timestamp,
-) -> Vec<AuditRow> {
-    let events = match remains {
-        Remains::Nothing => Vec::new(),
-        Remains::OnlyEarlierEvents => return Vec::new(),
-        Remains::Events(events) => events,
-    };
-    let history: History = events.iter().map(|stored| decode(stored, UNTIMED)).collect();
-    let request = history.recorded().first().and_then(Recorded::request);
-    if !candidate.is_of_the_cluster && request.is_none_or(|request| request.cluster != *cluster) {
-        return Vec::new();
-    }
-
-    let mut rows = Vec::new();
-    if let Some(stored) = candidate.admission
-        && let Some(details) = describe_deletion(&events)
-    {
-        rows.push(AuditRow { stored, update: Some(update), details, is_history_deleted: true });
-    }
-
-    for (stored, recorded) in events.into_iter().zip(history.recorded()) {
-        if stored.created < since || !is_listed(&stored, recorded) {
-            continue;
-        }
-
-        let mut details = Line::with_origin(recorded, &history).essence;
-        if is_refused(recorded.revision, history.recorded()) {
-            details.insert_str(0, "REFUSED: ");
-        }
-        rows.push(AuditRow { stored, update: Some(update), details, is_history_deleted: false });
-    }
-    rows
+fn is_an_end(event: &Event) -> bool {
+    event.ends_the_update() || matches!(event, Event::UpdateRejected(_))
 }
 
 /// Says how much of a history is missing. `None` if `events` is all of it.
@@ -211,21 +272,26 @@ fn describe_deletion(events: &[StoredEvent]) -> Option<String> {
 
 fn is_listed(stored: &StoredEvent, recorded: &Recorded) -> bool {
     match &recorded.body {
-        Body::Event(event) => {
-            has_origin(&stored.event_type) || event.ends_the_update() || matches!(**event, Event::UpdateRejected(_))
-        }
+        Body::Event(event) => has_origin(&stored.event_type) || is_an_end(event),
         // It may be a command or an end.
         Body::Unreadable { .. } | Body::Newer { .. } => true,
     }
 }
 
 /// The row for a freeze, a thaw or a review. Any client may have written it, so each field may be missing.
-fn row_without_update(stored: StoredEvent) -> AuditRow {
+fn row_without_update(stored: StoredEvent, zone: &TimeZone) -> AuditRow {
     let field = |name: &str| stored.data[name].as_str().map(free_text);
-    let until = field("until").map(|until| format!("until {until}, ")).unwrap_or_default();
+    let time = |text: String| text.parse::<Timestamp>().map_or(text, |at| exact_time(at, zone));
+    let until = field("until").map(|until| format!("until {}, ", time(until))).unwrap_or_default();
     let why = field("why").map(|why| format!(": {why}")).unwrap_or_default();
     let origin = read_origin(&stored.metadata);
     let who = Attribution { by: field("by").as_deref(), origin: origin.as_ref() }.full();
 
-    AuditRow { details: format!("{until}by {who}{why}"), stored, update: None, is_history_deleted: false }
+    AuditRow {
+        details: format!("{until}by {who}{why}"),
+        stored,
+        update: None,
+        is_history_deleted: false,
+        is_before_the_period: false,
+    }
 }

@@ -10,6 +10,7 @@ use crate::store::waiting::{self, Search};
 use crate::update::booking::Outlook;
 use crate::views::booking::{self, notice};
 use crate::views::notice::Notice;
+use crate::views::{Suggestion, Text, text};
 
 /// A waiting booking, and what will become of it.
 #[derive(Clone, Debug)]
@@ -78,7 +79,7 @@ pub(crate) async fn notices_among(
     match Box::pin(forecasts(cluster, requests, planned, log, clock)).await {
         Ok(forecasts) => forecasts.into_iter().map(|forecast| forecast.notice).collect(),
         Err(error) => {
-            warn(&format!("{cluster} has bookings, which cannot be checked: {error}; to see them: esdb-rollout list"));
+            warn(&format!("{cluster} has bookings, which cannot be checked: {error}; `list` shows them"));
             Vec::new()
         }
     }
@@ -90,7 +91,7 @@ pub(crate) async fn booking_lines(
     about: Option<UpdateId>,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Vec<String> {
+) -> Vec<Text> {
     let read = async {
         let bookings = waiting::bookings(log, clock, std::slice::from_ref(cluster), Search::Listed).await?;
         forecasts(cluster, &bookings, None, log, clock).await
@@ -100,6 +101,8 @@ pub(crate) async fn booking_lines(
             let others = forecasts.iter().filter(|forecast| Some(forecast.tracked.update) != about);
             others.map(|forecast| forecast.notice.advice(clock.wall())).collect()
         }
-        Err(error) => vec![format!("cannot read the bookings of {cluster}: {error}; to see them: esdb-rollout list")],
+        Err(error) => {
+            vec![text!("cannot read the bookings of {cluster}: {error}; to see them: {}", Suggestion::Bare("list"))]
+        }
     }
 }

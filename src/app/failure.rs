@@ -7,75 +7,85 @@ use crate::config::ConfigError;
 use crate::exit::Exit;
 use crate::ports::{AppendError, ReadError};
 use crate::store::tracked::UpdateError;
+use crate::views::screen::Screen;
+use crate::views::{Suggestion, text};
 
 /// The reason why a command failed.
 #[derive(Debug)]
 pub enum Failure {
     /// An error to report on stderr.
     Error {
-        /// The process exit code for this failure.
         exit: Exit,
         /// The chain of causes, innermost last.
-        error: anyhow::Error,
+        causes: Screen,
+        remedy: Option<Screen>,
     },
     /// The reader of stdout has exited, as `head` does. This is not reported as an error.
     BrokenPipe,
 }
 
-/// An innermost cause whose remedy is a value of its own.
-#[derive(Debug, thiserror::Error)]
-#[error("{cause}; {remedy}")]
-struct WithRemedy {
-    cause: String,
-    remedy: String,
-}
-
 const STORE_REMEDY: &str = "check the connection string (--store, or `connection` in the configuration), the network, \
                             and that the event store has a leader; then try again";
 
-const DENIED_REMEDY: &str = "check the permissions of the event store user, which must be an operator: `esdb-rollout doctor` names any that \
-     updates need, and the fix";
-
 impl Failure {
+    pub(crate) fn new(exit: Exit, cause: impl Into<Screen>) -> Self {
+        Self::Error { exit, causes: cause.into(), remedy: None }
+    }
+
     /// Creates an error for invalid arguments or an invalid configuration.
-    pub fn usage(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Usage, error: anyhow::anyhow!("{text}") }
+    pub fn usage(cause: impl Into<Screen>) -> Self {
+        Self::new(Exit::Usage, cause)
+    }
+
+    /// The same for another error.
+    pub(crate) fn invalid(error: impl fmt::Display) -> Self {
+        Self::usage(error.to_string())
     }
 
     /// Creates an error for a request that was refused without changing anything.
-    pub fn refused(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Refused, error: anyhow::anyhow!("{text}") }
+    pub fn refused(cause: impl Into<Screen>) -> Self {
+        Self::new(Exit::Refused, cause)
     }
 
     /// Creates an error for an event store or AWS endpoint that is unreachable.
-    pub fn unreachable(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Unreachable, error: anyhow::anyhow!("{text}") }
+    pub fn unreachable(cause: impl Into<Screen>) -> Self {
+        Self::new(Exit::Unreachable, cause)
     }
 
     /// Creates an error that has no exit code of its own.
     pub fn other(error: impl Into<anyhow::Error>) -> Self {
-        Self::Error { exit: Exit::Other, error: error.into() }
+        Self::new(Exit::Other, format!("{:#}", error.into()))
+    }
+
+    fn denied(error: impl fmt::Display) -> Self {
+        Self::new(
+            Exit::Other,
+            text!(
+                "{error}; check the permissions of the event store user, which must be an operator: `{}` names any that \
+             updates need, and the fix",
+                Suggestion::Bare("doctor")
+            ),
+        )
     }
 
     /// Adds how to fix the error.
-    pub(crate) fn with_remedy(self, remedy: impl Into<String>) -> Self {
-        let Self::Error { exit, error } = self else { return self };
-        Self::Error { exit, error: WithRemedy { cause: format!("{error:#}"), remedy: remedy.into() }.into() }
-    }
-
-    /// The chain of causes and the remedy, if one was added with [`Self::with_remedy`].
-    pub(crate) fn causes_and_remedy(&self) -> Option<(String, &str)> {
-        let Self::Error { error, .. } = self else { return None };
-        let WithRemedy { cause, remedy } = error.downcast_ref()?;
-        let outer = error.chain().take(error.chain().len() - 1).map(|context| format!("{context}: "));
-        Some((outer.collect::<String>() + cause, remedy))
+    pub(crate) fn with_remedy(self, remedy: impl Into<Screen>) -> Self {
+        let Self::Error { exit, .. } = self else { return self };
+        Self::Error { exit, causes: self.screen(), remedy: Some(remedy.into()) }
     }
 
     /// Prefixes the error with the operation that failed.
-    pub fn during(self, what: impl fmt::Display + Send + Sync + 'static) -> Self {
+    pub fn during(self, what: impl Into<Screen>) -> Self {
+        let Self::Error { exit, causes, remedy } = self else { return self };
+        Self::Error { exit, causes: what.into().then(": ").then(causes), remedy }
+    }
+
+    /// The causes and the remedy.
+    pub fn screen(&self) -> Screen {
         match self {
-            Self::Error { exit, error } => Self::Error { exit, error: error.context(what.to_string()) },
-            Self::BrokenPipe => Self::BrokenPipe,
+            Self::Error { causes, remedy: Some(remedy), .. } => causes.clone().then("; ").then(remedy.clone()),
+            Self::Error { causes, remedy: None, .. } => causes.clone(),
+            Self::BrokenPipe => "broken pipe on stdout".into(),
         }
     }
 
@@ -90,16 +100,13 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Error { error, .. } => write!(f, "{error:#}"),
-            Self::BrokenPipe => f.write_str("broken pipe on stdout"),
-        }
+        f.write_str(self.screen().to_string().trim_end_matches('\n'))
     }
 }
 
 impl From<ConfigError> for Failure {
     fn from(error: ConfigError) -> Self {
-        Self::usage(error)
+        Self::invalid(error)
     }
 }
 
@@ -107,7 +114,7 @@ impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Unavailable { .. } => Self::unreachable(format!("{error}; {STORE_REMEDY}")),
-            ReadError::Denied { .. } => Self::other(anyhow::anyhow!("{error}; {DENIED_REMEDY}")),
+            ReadError::Denied { .. } => Self::denied(error),
             ReadError::Refused { .. } => Self::other(error),
         }
     }
@@ -116,7 +123,9 @@ impl From<ReadError> for Failure {
 impl From<UpdateError> for Failure {
     fn from(error: UpdateError) -> Self {
         match error {
-            UpdateError::NotFound(_) => Self::other(anyhow::anyhow!("{error}; `esdb-rollout list` shows the updates")),
+            UpdateError::NotFound(_) => {
+                Self::new(Exit::Other, text!("{error}; `{}` shows the updates", Suggestion::Bare("list")))
+            }
             UpdateError::Read(update, error) => Self::from(error).during(format!("reading update {update}")),
         }
     }
@@ -126,11 +135,11 @@ impl From<AppendError> for Failure {
     fn from(error: AppendError) -> Self {
         match error {
             AppendError::Unavailable { .. } => Self::unreachable(format!("{error}; {STORE_REMEDY}")),
-            AppendError::Unknown { .. } => Self::unreachable(format!(
-                "{error}; before you try again, check with `esdb-rollout list` or `history` whether the write \
-                 succeeded"
+            AppendError::Unknown { .. } => Self::unreachable(text!(
+                "{error}; before you try again, check with `{}` or `history` whether the write succeeded",
+                Suggestion::Bare("list")
             )),
-            AppendError::Denied { .. } => Self::other(anyhow::anyhow!("{error}; {DENIED_REMEDY}")),
+            AppendError::Denied { .. } => Self::denied(error),
             AppendError::Refused { .. } => Self::other(error),
             AppendError::Conflict { .. } => {
                 Self::other(anyhow::anyhow!("{error}, because another client is writing to the same stream; try again"))

@@ -8,7 +8,7 @@ use crate::app::trust::require_operators;
 use crate::app::{Warn, kept_nodes, recent_updates};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::domain::words::comma_list;
-use crate::event::{CancelRequested, Event, Severity};
+use crate::event::{CancelRequested, Event, Reason, Severity};
 use crate::exit::Exit;
 use crate::lifecycle::state::End;
 use crate::plan::find;
@@ -19,8 +19,8 @@ use crate::update::follow_up::{
     self, Candidates, FollowUp, Instruction, KeptNodes, Meaning, Recent, RecentUpdate, Refusal, Resolution, Verb,
 };
 use crate::views::operation::cannot_roll_back;
-use crate::views::plain;
 use crate::views::why::{restart_before_failure, when_it_ends};
+use crate::views::{Suggestion, Text, quoted, text};
 
 /// The meaning of an instruction, with the updates from which it follows.
 pub(crate) struct Resolved {
@@ -169,7 +169,7 @@ impl Resolved {
     }
 
     /// The `apply` that makes the change of a follow-up without its start time. It selects only unfinished nodes.
-    pub fn apply_command(&self, follow_up: &FollowUp) -> String {
+    pub fn apply_command(&self, follow_up: &FollowUp, further: &str) -> Suggestion {
         let mut request = follow_up.request.clone();
         if request.resumes.iter().flatten().any(|resumed| resumed.done) {
             let members: Vec<NodeName> =
@@ -177,35 +177,37 @@ impl Resolved {
             let nodes = request.nodes.get_or_insert(members);
             nodes.retain(|node| !follow_up.request.resumed(node).is_some_and(|resumed| resumed.done));
         }
-        request.apply_command()
+        Suggestion::apply(&request, further)
     }
 
     /// The advice for a retry that lacks a waiver, which its subject had or was rejected for. Only `apply` has `--waive`.
-    pub fn missing_waivers(&self, follow_up: &FollowUp) -> Option<String> {
+    pub fn missing_waivers(&self, follow_up: &FollowUp) -> Option<Text> {
         if follow_up.request.spec.rollback_of.is_some() {
             return None;
         }
 
+        // A waiver keeps its node, so that the command waives no more than the subject did.
         let state = self.subject.state();
-        let mut codes = BTreeSet::from_iter(state.waivers.iter().map(|waiver| waiver.check.as_str()));
+        let mut waivers = BTreeSet::from_iter(state.waivers.iter().map(|waiver| (&waiver.check, waiver.node.as_ref())));
         if let Some(End::Rejected(rejected)) = &state.end {
-            codes.extend(rejected.reasons.iter().map(|reason| reason.code.as_str()));
+            let is_new = |reason: &&Reason| state.waivers.iter().all(|waiver| waiver.check != reason.code);
+            waivers.extend(rejected.reasons.iter().filter(is_new).map(|reason| (&reason.code, None)));
         }
-        codes.retain(|code| find(code).is_some_and(|check| check.waivable && check.severity == Severity::Refuse));
-        codes.retain(|code| follow_up.waivers.iter().all(|kept| kept.check.as_deref() != Some(code)));
-        if codes.is_empty() {
+        waivers
+            .retain(|(code, _)| find(code).is_some_and(|check| check.waivable && check.severity == Severity::Refuse));
+        waivers.retain(|(code, _)| follow_up.waivers.iter().all(|kept| kept.check.as_ref() != Some(code)));
+        if waivers.is_empty() {
             return None;
         }
 
-        let codes = comma_list(codes);
-        let apply = self.apply_command(follow_up);
-        Some(plain(&format!(
-            "The retry has no waiver. If {codes} rejects it, and you accept that risk: {apply} --waive {codes}"
-        )))
+        let at = |node: Option<&NodeName>| node.map(|node| format!("@{node}")).unwrap_or_default();
+        let waivers = comma_list(waivers.into_iter().map(|(code, node)| format!("{code}{}", at(node))));
+        let apply = self.apply_command(follow_up, &format!(" --waive {}", quoted(&waivers)));
+        Some(text!("The retry has no waiver. If {waivers} rejects it, and you accept that risk: {}", apply))
     }
 
     /// Says that the subject has nothing to roll back, and which nodes have its new type nevertheless.
-    fn nothing_to_roll_back(&self) -> String {
+    fn nothing_to_roll_back(&self) -> Vec<Text> {
         let kept = self.query(|recent, subject| recent.with_type_of(subject));
         let found = if self.is_rolled_back() {
             format!("is already rolled back{}", self.subject.state().rollback_target())
@@ -215,48 +217,51 @@ impl Resolved {
             "changed no node's instance type, so there is nothing to roll back".to_owned()
         };
 
-        let mut lines = vec![format!("update {} {found}", self.subject.update)];
+        let mut lines = vec![text!("update {} {found}", self.subject.update)];
         // The user may mean that resize, but only its id selects it.
         if !self.subject.as_recent().changed_a_node()
             && let Some(resize) = self.undoable_resize()
             && resize.cluster() == self.subject.cluster()
         {
             let id = resize.update;
-            lines.push(format!(
-                "The last resize that changed a node is update {id}. To roll it back{}: esdb-rollout rollback {id}",
-                resize.state().rollback_target()
+            let target = resize.state().rollback_target();
+            let rollback = Suggestion::Rollback(id);
+            lines.push(text!(
+                "The last resize that changed a node is update {}. To roll it back{target}: {}",
+                id,
+                rollback
             ));
         }
-        lines.extend(kept.as_ref().map(kept_nodes::advice));
-        lines.join("\n")
+        lines.extend(kept.iter().flat_map(kept_nodes::advice));
+        lines
     }
 
     /// The error for a refusal.
     pub fn refuse(&self, refusal: &Refusal) -> Failure {
         let Tracked { update: id, history } = &self.subject;
         let state = history.state();
-        let check = |update: &UpdateId| format!("check its status: esdb-rollout status {update}");
-        let refused = |found: String| Failure::refused(format!("update {id} {found}"));
+        let check = |update: &UpdateId| text!("check its status: {}", Suggestion::Status(*update));
+        let refused = |found: Text| Failure::refused(text!("update {} {}", id, found));
 
         match refusal {
             Refusal::UnreadableRequest => Failure::refused(format!("cannot read the request of update {id}"))
-                .with_remedy("start a new update with `esdb-rollout apply`"),
+                .with_remedy(text!("start a new update with `{}`", Suggestion::Bare("apply"))),
             Refusal::InvalidRequest(mistake) => {
                 Failure::refused(format!("the request of update {id} is invalid: {}", mistake.found))
-                    .with_remedy(&mistake.remedy)
+                    .with_remedy(Text::stored(&mistake.remedy))
             }
             Refusal::Completed => refused("has completed, so there is nothing to retry".into()),
             Refusal::NotFailed => match restart_before_failure(history) {
-                Some(wait) => refused(format!("has not failed yet: {wait}")).with_remedy("repeat this command then"),
+                Some(wait) => refused(text!("has not failed yet: {}", wait)).with_remedy("repeat this command then"),
                 None => refused("has not failed, so there is nothing to retry".into()).with_remedy(check(id)),
             },
             Refusal::BeingCancelled => {
-                refused(format!("is being cancelled, and ends {}", when_it_ends(state))).with_remedy(check(id))
+                refused(text!("is being cancelled, and ends {}", when_it_ends(state))).with_remedy(check(id))
             }
             Refusal::Irreversible => {
                 let refusal = Failure::refused(format!("update {id}: {}", irreversibility_notice(history.update())));
                 match state.end {
-                    None => refusal.with_remedy(format!("to end it: `esdb-rollout cancel {id}`")),
+                    None => refusal.with_remedy(text!("to end it: `{}`", Suggestion::Cancel(*id))),
                     Some(_) => refusal,
                 }
             }
@@ -268,8 +273,10 @@ impl Resolved {
                 "its rollback{}, update {undo}, is ending unfinished",
                 state.rollback_target()
             ))
-            .with_remedy(format!("repeat this command once that has ended; {}", check(undo))),
-            Refusal::Overwrites(reason) => Failure::refused(&reason.found).with_remedy(&reason.remedy),
+            .with_remedy(text!("repeat this command once that has ended; {}", check(undo))),
+            Refusal::Overwrites(reason) => {
+                Failure::refused(Text::from(&reason.found)).with_remedy(Text::stored(&reason.remedy))
+            }
         }
     }
 }
@@ -289,4 +296,40 @@ pub(crate) async fn withdraw_replaced(
 /// Explains that a rollback of an irreversible operation undoes nothing, and which nodes stay changed.
 pub(crate) fn irreversibility_notice(update: &Update) -> String {
     format!("nothing is undone, since {}", cannot_roll_back(update))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+    use crate::domain::ids::Revision;
+    use crate::domain::time::Moment;
+    use crate::event::CheckWaived;
+    use crate::lifecycle::state::Recorded;
+
+    #[test]
+    fn the_apply_in_place_of_a_retry_waives_a_check_only_for_the_same_node() {
+        let request = esdb_rollout_rig::request("m6i.xlarge");
+        let waiver: CheckWaived = from_value(
+            json!({ "answers": 0, "check": "stopProtection", "node": "esdb-2", "by": "ada", "why": "lifted" }),
+        )
+        .unwrap();
+        let mut subject = Tracked::empty(UpdateId(uuid::Uuid::nil()));
+        for (event, revision) in [Event::from(request.clone()), waiver.into()].into_iter().zip(0..) {
+            let id = uuid::Uuid::from_u128(revision.into());
+            subject.history.push(Recorded::new(
+                Revision(revision),
+                id,
+                jiff::Timestamp::UNIX_EPOCH,
+                Moment::default(),
+                event,
+            ));
+        }
+
+        let follow_up = FollowUp { request, withdraws: None, retries_planned: false, waivers: Vec::new() };
+        let advice =
+            Resolved::of_one(subject, Meaning::Submit(follow_up.clone().into())).missing_waivers(&follow_up).unwrap();
+        assert!(advice.ends_with(" --waive stopProtection@esdb-2"), "{advice}");
+    }
 }

@@ -7,7 +7,7 @@ use crate::app::recent_updates::admitted;
 use crate::ports::{Clock, EventLog};
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::{KeptNodes, Recent};
-use crate::views::plain;
+use crate::views::{Suggestion, Text, plain, text};
 
 /// Reads what an update has left, if it is a rollback that has ended.
 pub(crate) async fn read(
@@ -33,18 +33,17 @@ pub(crate) fn forecast(kept: &KeptNodes) -> String {
 }
 
 /// One sentence, and the command on a line of its own.
-pub(crate) fn advice(kept: &KeptNodes) -> String {
-    format!("{}. To change {}", nodes_by_type(kept, "still has", "still have"), command(kept, ""))
+pub(crate) fn advice(kept: &KeptNodes) -> Vec<Text> {
+    with_command(&(nodes_by_type(kept, "still has", "still have") + "."), kept, "")
 }
 
-/// The same for a command that exits before the rollback has ended.
-pub(crate) fn advice_in_advance(kept: &KeptNodes) -> String {
-    format!("{} To change {}", forecast(kept), command(kept, " afterwards"))
+pub(crate) fn advice_in_advance(kept: &KeptNodes) -> Vec<Text> {
+    with_command(&forecast(kept), kept, " afterwards")
 }
 
-fn command(kept: &KeptNodes, when: &str) -> String {
+fn with_command(found: &str, kept: &KeptNodes, when: &str) -> Vec<Text> {
     let nodes = if kept.types.len() == 1 { "it" } else { "them" };
-    format!("{nodes}{when}:\n{}", plain(&kept.request.apply_command()))
+    vec![text!("{found} To change {nodes}{when}:"), Suggestion::apply(&kept.request, "").into()]
 }
 
 fn nodes_by_type(kept: &KeptNodes, singular: &str, plural: &str) -> String {

@@ -23,6 +23,7 @@ pub(crate) fn of_this_process() -> Origin {
     Origin {
         login: None,
         user: std::env::var("USER").ok(),
+        sudo_user: std::env::var("SUDO_USER").ok(),
         uid: Some(rustix::process::getuid().as_raw()),
         host: host_name(),
         commit: COMMIT.map(str::to_owned),

@@ -108,7 +108,9 @@ pub(crate) async fn build_plan(
     }
 
     let freeze = match freeze {
-        Ok(freeze) => freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told_in(clock.zone(), name, now))),
+        Ok(freeze) => freeze.map(|freeze| {
+            PlannedFreeze::new(freeze.until, freeze.told_in(clock.zone(), name, now).as_str().to_owned())
+        }),
         Err(error) => {
             if refused.iter().all(|reason| reason.code != reason::STORE_NOT_READ) {
                 refused.push(unreadable_freeze(name, &error));

@@ -10,6 +10,7 @@ use crate::ports::EventLog;
 use crate::store::locks::restriction_if_readable;
 use crate::store::requests::is_trusted;
 use crate::store::tracked::Tracked;
+use crate::views::Text;
 
 /// Whether an update is listed, was admitted, or needs neither. One without a cluster cannot run anyway.
 pub(crate) async fn is_operators(log: &dyn EventLog, tracked: &Tracked) -> Result<bool, Failure> {
@@ -42,5 +43,6 @@ pub(crate) async fn require_operators(log: &dyn EventLog, tracked: &Tracked) -> 
     }
 
     let reason = not_listed();
-    Err(Failure::refused(format!("update {}: {}", tracked.update, reason.found)).with_remedy(reason.remedy))
+    Err(Failure::refused(format!("update {}: {}", tracked.update, reason.found))
+        .with_remedy(Text::stored(&reason.remedy)))
 }

@@ -12,7 +12,6 @@ use crate::store::admission::superseding_update;
 use crate::store::status::read_without_leader;
 use crate::store::tracked::Tracked;
 use crate::update::admission::is_forgotten;
-use crate::views::quoted;
 
 /// How the user of a command can replace an unfinished update that is in its way.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -91,11 +90,6 @@ pub(crate) async fn superseded_update(
         return Ok(None);
     }
     Ok(unless_ended(old))
-}
-
-/// The command that brings back the node of a cluster's unfinished update.
-pub(crate) fn recover_command(cluster: &ClusterName) -> String {
-    format!("esdb-rollout apply --recover --cluster {}", quoted(cluster.as_str()))
 }
 
 /// Whether an update is cancelled and has no node out of service, so that only its cleanups remain.

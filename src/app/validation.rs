@@ -11,6 +11,7 @@ use crate::plan::ResolvedSpec;
 use crate::ports::{Clock, EventLog};
 use crate::runner::{Configured, Launcher, WithheldSecret, is_executable, lacks_interpreter};
 use crate::store::heartbeats::has_no_standing_worker;
+use crate::views::{Suggestion, Text, text};
 use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec};
 
 /// The worker's commands and hooks, as far as this process knows them.
@@ -69,15 +70,20 @@ impl KnownCommands {
             Reason::of(Code::COMMAND_UNKNOWN, undefined(command), "a configured command", remedy)
         } else {
             let found = format!("this machine cannot run the command `{command}`: {}", self.missing_program(command)?);
-            Reason::of(Code::COMMAND_REFUSED, found, "a command that can run", "see what it needs: esdb-rollout doctor")
+            Reason::of(
+                Code::COMMAND_REFUSED,
+                found,
+                "a command that can run",
+                "see what it needs: `esdb-rollout doctor`",
+            )
         };
         has_no_standing_worker(log, cluster, clock.wall()).await.then_some(refusal)
     }
 
     /// Warnings if the spec's command or the cluster's hooks would fail on this machine. They are no refusal, because a
     /// worker elsewhere may run them.
-    pub fn local_warnings(&self, spec: &Spec, cluster: &ClusterName) -> Vec<String> {
-        let mut warnings = Vec::from_iter(self.credentials_warning(spec, cluster));
+    pub fn local_warnings(&self, spec: &Spec, cluster: &ClusterName) -> Vec<Text> {
+        let mut warnings = Vec::from_iter(self.credentials_warning(spec, cluster).map(Text::from));
         if !self.expects_a_worker {
             warnings.extend(self.undefined_command(spec));
             warnings.extend(self.missing_programs(spec, cluster));
@@ -87,7 +93,7 @@ impl KnownCommands {
 
     /// A warning if the spec has a command, and this configuration has no `[commands]`. With that section, validation
     /// refuses an unknown command.
-    pub fn undefined_command(&self, spec: &Spec) -> Option<String> {
+    pub fn undefined_command(&self, spec: &Spec) -> Option<Text> {
         let Operation::Run(Run { command, .. }) = &spec.operation else { return None };
         if !self.commands.commands.is_empty() {
             return None;
@@ -95,11 +101,13 @@ impl KnownCommands {
 
         let found = undefined(command);
         let page = page_of(command);
-        Some(format!("warning: {found}, so the request will be rejected, unless another worker defines it ({page})"))
+        Some(Text::caution(text!(
+            "{found}, so the request will be rejected, unless another worker defines it ({page})"
+        )))
     }
 
     /// A warning for the spec's command and for each hook, if this machine lacks a program or variable for it.
-    pub fn missing_programs(&self, spec: &Spec, cluster: &ClusterName) -> Vec<String> {
+    pub fn missing_programs(&self, spec: &Spec, cluster: &ClusterName) -> Vec<Text> {
         let mut used = BTreeSet::new();
         if let Operation::Run(run) = &spec.operation {
             used.insert(("command", run.command.clone()));
@@ -110,13 +118,15 @@ impl KnownCommands {
             }
         }
 
-        let warning = |(kind, name): (&str, String)| {
+        let missing = |(kind, name): (&str, String)| {
             let why = self.missing_program(&name)?;
-            Some(format!(
-                "warning: `apply` cannot run the {kind} `{name}` on this machine: {why}; for the fix: esdb-rollout doctor"
-            ))
+            let doctor = Suggestion::Bare("doctor");
+            Some(Text::caution(text!(
+                "`apply` cannot run the {kind} `{name}` on this machine: {why}; for the fix: {}",
+                doctor
+            )))
         };
-        used.into_iter().filter_map(warning).collect()
+        used.into_iter().filter_map(missing).collect()
     }
 
     /// What this machine lacks to run a configured command. A hook may be a URL instead.

@@ -13,6 +13,7 @@ use crate::store::waiting::{self, Search, Waiting};
 use crate::update::admission::is_forgotten;
 use crate::views::notice::Notice;
 use crate::views::update_notices::queued;
+use crate::views::{Suggestion, Text, text};
 
 /// How warnings refer to the waiting requests.
 const WAITING: &str = "requests that are waiting for a worker";
@@ -102,7 +103,7 @@ pub(crate) async fn queued_requests(
 }
 
 /// Returns whether workers will see a new request, and warns if not. Returns `true` if the read fails.
-pub(crate) async fn is_initialized(log: &dyn EventLog, warn: Warn) -> bool {
+pub(crate) async fn is_initialized(log: &dyn EventLog, warn: impl Fn(Text)) -> bool {
     // The first write initialises such an event store.
     if log.has_users().await {
         return true;
@@ -111,10 +112,11 @@ pub(crate) async fn is_initialized(log: &dyn EventLog, warn: Warn) -> bool {
     match is_initialised(log).await {
         Ok(true) => {}
         Ok(false) => {
-            warn(
-                "the event store is not initialized, so workers will ignore this request. Run `esdb-rollout init` \
-                 first",
-            );
+            let init = Suggestion::Bare("init");
+            warn(text!(
+                "the event store is not initialized, so workers will ignore this request. Run `{}` first",
+                init
+            ));
             return false;
         }
         Err(error) => tracing::debug!(%error, "cannot check whether the event store is initialized"),

@@ -7,13 +7,13 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::app::origin::VERSION;
 use crate::cli::args::global::Global;
+use crate::cli::args::global::Typed;
 use crate::cli::args::worker::WorkerArgs;
 use crate::cli::args::{help, hints, parsing, yes};
 use crate::cli::commands::steer::follow_up::{RetryArgs, RollbackArgs};
 use crate::cli::commands::{apply, completions, doctor, nodes, notify, policy, projections, setup, sim};
 use crate::cli::commands::{freeze, history, init, list, plan, probe, rehearse, report, start, status, steer, watch};
 use crate::cli::output::print::note;
-use crate::cli::output::printed_commands;
 use crate::serve;
 
 pub(super) const AFTER_HELP: &str = "\
@@ -40,6 +40,8 @@ pub struct CommandLine {
     /// Whether a control command has `--yes`.
     #[arg(skip)]
     pub yes: bool,
+    #[arg(skip)]
+    pub(crate) typed: Typed,
 }
 
 /// Every subcommand.
@@ -134,7 +136,7 @@ impl CommandLine {
 
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn read() -> Self {
-        Self::read_with(std::env::args_os(), printed_commands::remember).unwrap_or_else(|error| {
+        Self::read_from(std::env::args_os()).unwrap_or_else(|error| {
             // clap wraps its help, but not a hint or the reason why a value is invalid.
             if error.kind() == ErrorKind::ValueValidation || error.get(ContextKind::Suggested).is_some() {
                 note(error.to_string().trim_end());
@@ -149,25 +151,17 @@ impl CommandLine {
     /// # Errors
     /// Returns a usage error, or the requested help text as an error.
     pub fn read_from(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
-        Self::read_with(line, |_, _| ())
-    }
-
-    fn read_with(
-        line: impl IntoIterator<Item = impl Into<OsString> + Clone>,
-        inspect: fn(&clap::Command, &ArgMatches),
-    ) -> Result<Self, clap::Error> {
         let mut definition = Self::definition();
         let line: Vec<OsString> = line.into_iter().map(Into::into).collect();
         let matches =
             definition.try_get_matches_from_mut(&line).map_err(|error| hints::with_hint(&definition, &line, error))?;
-        inspect(&definition, &matches);
 
         parsing::reject_empty_values(&definition, &matches).map_err(|error| error.format(&mut definition))?;
         Self::from_matches(&matches).map_err(|error| error.format(&mut definition))
     }
 
     fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let line = Self { yes: yes::is_set(matches), ..Self::from_arg_matches(matches)? };
+        let line = Self { yes: yes::is_set(matches), typed: Typed::of(matches), ..Self::from_arg_matches(matches)? };
         line.command.check()?;
         Ok(line)
     }

@@ -9,6 +9,7 @@
 //! commands               one module for each subcommand. `apply` combines others, and none imports it
 //! follow                 follows an update, or waits for the response to its request
 //! named, queries         select an update, and read what several subcommands show
+//! client                 the configuration, the event store, the clock and the output of a subcommand
 //! wire                   creates the adapters
 //! service, signals       the systemd service, and signal handlers
 //! args                   the options that are shared
@@ -17,6 +18,7 @@
 //! ```
 
 mod args;
+mod client;
 mod command_line;
 mod commands;
 mod dispatch;
@@ -33,17 +35,16 @@ mod wire;
 
 // For `main`.
 pub use self::dispatch::program;
-pub use self::output::log_lines;
 pub use self::output::print::note;
 
 // For the tests.
 pub use self::args::by_and_why::ByAndWhy;
 pub use self::args::request;
 pub use self::args::update::{TypedId, UpdateArgs};
+pub use self::client::Client;
 pub use self::command_line::{CliCommand, CommandLine};
 pub use self::commands::{apply, freeze, init, list, start, status, steer, watch};
 pub use self::named::{Selection, ShortId};
 pub use self::output::console::{capture_output, take_captured_stdout};
 pub use self::output::format::Output;
-pub use self::queries::cluster_polls::ClusterPolls;
 pub use self::queries::heard;

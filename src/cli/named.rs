@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use crate::app::admissions::{admissions, latest_kept, recent_admissions};
-use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
 use crate::app::names::cluster_named;
 use crate::app::unfinished::read_even_without_leader;
@@ -11,13 +10,13 @@ use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{is_queued, unassigned_requests};
 use crate::cli::args::request::RequestArgs;
 use crate::cli::args::update::{TypedId, UpdateArgs};
-use crate::cli::output::print::{form, note};
-use crate::config::Config;
+use crate::cli::client::Client;
+use crate::cli::output::print::note;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog};
 use crate::store::index;
 use crate::store::tracked::Tracked;
-use crate::views::screen::Form;
+use crate::views::{Suggestion, Text, text};
 
 /// An abbreviated or omitted update id, which must be looked up in the event store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,19 +35,14 @@ pub struct Selection<'a> {
     named_cluster: Option<ClusterName>,
     /// The cluster of `--cluster`, or else the configured ones.
     pub clusters: Vec<ClusterName>,
-    pub log: &'a dyn EventLog,
-    pub clock: &'a dyn Clock,
+    pub client: Client<'a>,
 }
 
 impl<'a> Selection<'a> {
     /// # Errors
     /// Without an id, refuses a cluster that is unknown.
-    pub async fn new(
-        named: UpdateArgs,
-        config: &Config,
-        log: &'a dyn EventLog,
-        clock: &'a dyn Clock,
-    ) -> Result<Self, Failure> {
+    pub async fn new(named: UpdateArgs, client: Client<'a>) -> Result<Self, Failure> {
+        let Client { config, log, clock, .. } = client;
         let named_cluster = named.cluster.map(|typed| cluster_named(&typed, config));
         let mut clusters = Vec::from_iter(named_cluster.clone());
         // The prefix of another cluster's update is found, so that the error can name that cluster.
@@ -62,7 +56,7 @@ impl<'a> Selection<'a> {
         {
             return Err(Failure::usage(message));
         }
-        Ok(Self { id: named.id, named_cluster, clusters, log, clock })
+        Ok(Self { id: named.id, named_cluster, clusters, client })
     }
 
     /// Whether the command line has an id, or a prefix of one.
@@ -77,12 +71,12 @@ impl<'a> Selection<'a> {
 
     /// Selects the update of `status`, whose headline names it at a terminal.
     pub async fn update_to_show(&self) -> Result<UpdateId, Failure> {
-        self.select(ShortId::Latest, form() == Form::Full).await
+        self.select(ShortId::Latest, !self.client.is_brief()).await
     }
 
     /// Selects the update of a control command. Its headline names it too, but among several clusters an error must.
     pub async fn update_to_control(&self, default: ShortId) -> Result<UpdateId, Failure> {
-        self.select(default, form() == Form::Full || self.clusters.len() != 1).await
+        self.select(default, !self.client.is_brief() || self.clusters.len() != 1).await
     }
 
     async fn select(&self, default: ShortId, is_announced: bool) -> Result<UpdateId, Failure> {
@@ -92,9 +86,9 @@ impl<'a> Selection<'a> {
             None => default,
         };
 
-        let selected = Box::pin(short_id.find_in(&self.clusters, self.log, self.clock)).await?;
+        let selected = Box::pin(short_id.find_in(&self.clusters, self.client)).await?;
         if is_announced {
-            announce(&selected);
+            announce(&selected, self.client);
         }
         self.in_named_cluster(selected.update).await
     }
@@ -102,7 +96,7 @@ impl<'a> Selection<'a> {
     /// Refuses an update of another cluster than `--cluster` names.
     async fn in_named_cluster(&self, update: UpdateId) -> Result<UpdateId, Failure> {
         let Some(expected) = &self.named_cluster else { return Ok(update) };
-        let tracked = Box::pin(read_even_without_leader(self.log, self.clock, update)).await?;
+        let tracked = Box::pin(read_even_without_leader(self.client.log, self.client.clock, update)).await?;
         let actual = match tracked.cluster() {
             Some(actual) if actual == expected => return Ok(update),
             Some(actual) => format!("cluster {actual}"),
@@ -114,30 +108,21 @@ impl<'a> Selection<'a> {
 }
 
 /// The update that `--supersede` names.
-pub(crate) async fn superseded(
-    request: &RequestArgs,
-    config: &Config,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Option<UpdateId>, Failure> {
+pub(crate) async fn superseded(request: &RequestArgs, client: Client<'_>) -> Result<Option<UpdateId>, Failure> {
     if request.supersede.is_none() {
         return Ok(None);
     }
     let named = UpdateArgs { id: request.supersede.clone(), cluster: None };
-    Selection::new(named, config, log, clock).await?.update().await.map(Some)
+    Selection::new(named, client).await?.update().await.map(Some)
 }
 
 impl ShortId {
-    async fn find_in(
-        &self,
-        clusters: &[ClusterName],
-        log: &dyn EventLog,
-        clock: &dyn Clock,
-    ) -> Result<Tracked, Failure> {
+    async fn find_in(&self, clusters: &[ClusterName], client: Client<'_>) -> Result<Tracked, Failure> {
+        let Client { log, clock, .. } = client;
         let mut candidates = self.candidates(clusters, log, clock).await?;
         if candidates.is_empty() && !matches!(self, ShortId::Begins(_)) {
             for cluster in clusters {
-                booking_lines(cluster, None, log, clock).await.iter().for_each(|line| note(line));
+                client.note_bookings(cluster, None).await;
             }
         }
         if candidates.len() != 1 {
@@ -163,18 +148,20 @@ impl ShortId {
 
         let names = Vec::from_iter(clusters.iter().map(ClusterName::as_str)).join(", ");
         match self {
-            ShortId::Begins(prefix) => {
-                Failure::usage(format!("no update id starts with {prefix}; to list updates: esdb-rollout list"))
-            }
+            ShortId::Begins(prefix) => Failure::usage(text!(
+                "no update id starts with {prefix}; to list updates: {}",
+                Suggestion::Bare("list")
+            )),
             ShortId::TheOnly | ShortId::Latest if clusters.is_empty() => {
                 Failure::usage("no cluster is configured; specify the update's id")
             }
-            ShortId::TheOnly => {
-                Failure::usage(format!("no update is in progress in {names}; specify an id from `esdb-rollout list`"))
-            }
-            ShortId::Latest => Failure::usage(format!(
-                "there are no updates in {names}; start one with `esdb-rollout apply` (or `start`, if a standing worker runs)"
+            ShortId::TheOnly => Failure::usage(text!(
+                "no update is in progress in {names}; specify an id from `{}`",
+                Suggestion::Bare("list")
             )),
+            ShortId::Latest => {
+                Failure::usage(text!("there are no updates in {names}; start one with {}", how_to_start()))
+            }
         }
     }
 
@@ -247,9 +234,13 @@ fn is_in_progress(tracked: &Tracked) -> bool {
 }
 
 /// Prints which update was selected.
-pub(crate) fn announce(selected: &Tracked) {
+pub(crate) fn announce(selected: &Tracked, client: Client<'_>) {
     let of = selected.cluster().map(|cluster| format!(" of {cluster}")).unwrap_or_default();
-    note(&format!("update {}{of}", selected.update));
+    client.note(text!("update {}{of}", selected.update));
+}
+
+pub(crate) fn how_to_start() -> Text {
+    text!("`{}` (or `start`, if a standing worker runs)", Suggestion::Bare("apply"))
 }
 
 /// Returns each cluster's default update. A cluster without updates has no entry.

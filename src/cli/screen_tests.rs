@@ -8,6 +8,7 @@ mod live;
 
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
@@ -28,12 +29,15 @@ use crate::report::NodeStatus;
 use crate::update::History;
 use crate::views::frame::Steps;
 use crate::views::live::LiveFacts;
-use crate::views::plan::PlanView;
-use crate::views::screen::{Form, Screen};
-use crate::views::timeline;
+use crate::views::plan::{Detail, PlanView};
+use crate::views::screen::Screen;
 use crate::views::trouble::{LiveObservations, Standing, UpdateStatus};
+use crate::views::{Audience, Reader, Text, timeline};
 
-const TERMINAL: Layout = Layout { width: 80, has_colour: false, has_short_ids: true };
+/// A user at a keyboard, without a standing worker.
+static KEYBOARD: LazyLock<Audience> =
+    LazyLock::new(|| Audience { is_brief: true, has_short_ids: true, ..Audience::of(Reader::KeyboardWithOffers) });
+static TERMINAL: LazyLock<Layout<'_>> = LazyLock::new(|| Layout { width: 80, has_colour: false, audience: &KEYBOARD });
 const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xb957_8998_5b6c_4d7e_8f90_a1b2_c3d4_e5f6));
 const START: Timestamp = Timestamp::constant(1_767_225_600, 0);
 
@@ -122,6 +126,7 @@ fn account_at(
 
     let now = history.state().last_at.unwrap() + after_last_event;
     heard.standing = Standing::Absent;
+    heard.audience = KEYBOARD.clone();
     UpdateStatus::in_history(UPDATE, history, &heard.with_poll(history.state(), Some(&poll)), now)
 }
 
@@ -157,12 +162,13 @@ fn status(account: &UpdateStatus) -> String {
 
 /// The status for a user without a standing worker.
 fn status_screen(account: &UpdateStatus) -> Screen {
-    advising_resume(account.clone()).frame(Form::Short, Steps::Shown)
+    account.frame(Steps::Shown)
 }
 
-fn advising_resume(mut account: UpdateStatus) -> UpdateStatus {
-    account.advise_resume();
-    account
+fn in_a_pipe(account: &UpdateStatus) -> String {
+    let mut account = account.clone();
+    account.audience = Audience::default();
+    account.to_string()
 }
 
 /// A screen that must fit 15 lines.
@@ -200,8 +206,8 @@ fn plan(spec: Spec, change: impl FnOnce(&mut UpdatePlanned)) -> PlanView {
 #[test]
 fn the_plan() {
     let plan = plan(Spec::default(), |_| ());
-    insta::assert_snapshot!("plan", everyday(&plan.short_screen(&Default::default())));
-    assert!(plan.text(false).contains("pauses writes for a few seconds"));
+    insta::assert_snapshot!("plan", everyday(&plan.screen(&Detail { is_brief: true, ..Detail::default() })));
+    insta::assert_snapshot!("plan_in_a_pipe", plan.text(false));
 }
 
 #[test]
@@ -231,7 +237,10 @@ fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
         assert_eq!(text.contains("priority (-10)"), is_noted, "{text}");
         assert_eq!(serde_json::json!(plan.verdict), "ready", "{text}");
         if is_noted && resized.is_empty() {
-            insta::assert_snapshot!("plan_of_a_canary", TERMINAL.screen(&plan.short_screen(&Default::default())));
+            insta::assert_snapshot!(
+                "plan_of_a_canary",
+                TERMINAL.screen(&plan.screen(&Detail { is_brief: true, ..Detail::default() }))
+            );
         }
     }
 }
@@ -268,10 +277,8 @@ fn the_status() {
 
 #[test]
 fn a_pipe_gets_the_present_roles_after_the_end_too() {
-    let text = account(&recorded(RESIZE), LiveObservations::default(), "esdb-3", &["esdb-1"]).to_string();
-    let second_cell = |node: &str| text.lines().find(|line| line.starts_with(node)).unwrap().split_whitespace().nth(1);
-    let cells = ["NODE  ", "esdb-1  ", "esdb-2  ", "esdb-3  "].map(|node| second_cell(node).unwrap());
-    assert_eq!(cells, ["NOW", "DOWN", "Follower", "Leader"], "{text}");
+    let account = account(&recorded(RESIZE), LiveObservations::default(), "esdb-3", &["esdb-1"]);
+    insta::assert_snapshot!("present_roles_in_a_pipe", in_a_pipe(&account));
 }
 
 #[test]
@@ -319,7 +326,8 @@ fn long_words_keep_the_history_a_table() {
     events.last_mut().unwrap()["data"]["remedy"] = format!("start it: {command}").into();
 
     let zone = jiff::tz::TimeZone::posix("EST5").unwrap();
-    let text = TERMINAL.screen(&timeline::screen(&history(&events), Form::Short, &zone));
+    let audience = &Audience { local_time: Some(START.to_zoned_datetime(zone)), ..KEYBOARD.clone() };
+    let text = Layout { audience, ..*TERMINAL }.screen(&timeline::screen(&history(&events), audience));
     assert!(text.starts_with("2025-12-31 EST\n") && text.contains("\n19:00:00 "), "{text}");
     assert!(text.contains("\nTIME      NODE    EVENT\n"), "{text}");
     assert!(text.contains(command), "{text}");
@@ -329,7 +337,7 @@ fn long_words_keep_the_history_a_table() {
 #[test]
 fn the_live_display_has_no_estimate_while_it_is_out_of_date() {
     let running = account(&resize_until("NodeUpdated"), LiveObservations::default(), "esdb-2", &[]);
-    for silence in [None, Some("unreadable".to_owned())] {
+    for silence in [None, Some(Text::from("unreadable"))] {
         let shown =
             TERMINAL.screen(&running.live_screen(&LiveFacts { silence: silence.clone(), ..LiveFacts::default() }));
         assert_eq!(shown.contains(" left"), silence.is_none(), "{shown}");
@@ -348,15 +356,12 @@ fn the_pause_of_a_recovery_is_shown_as_recovering() {
 #[test]
 fn the_list_and_the_history() {
     let now = START + SignedDuration::from_hours(3);
-    let updates = list::screen(&[interrupted(), sold_out(), completed()].map(advising_resume), &[], Form::Short, now);
+    let updates = list::screen(&[interrupted(), sold_out(), completed()], &[], true, now);
     insta::assert_snapshot!("list", TERMINAL.screen(&updates));
 
     let mut first_node = until(events_in("tests/fixtures/streams/ef7d87f9/resize.jsonl"), "NodeUpdated");
     first_node[1]["metadata"]["origin"] = json!({ "user": "ada" });
-    insta::assert_snapshot!(
-        "history",
-        TERMINAL.screen(&timeline::screen(&history(&first_node), Form::Short, &jiff::tz::TimeZone::UTC))
-    );
+    insta::assert_snapshot!("history", TERMINAL.screen(&timeline::screen(&history(&first_node), &KEYBOARD)));
 }
 
 #[test]

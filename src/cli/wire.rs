@@ -15,7 +15,7 @@ use crate::app::names::fresh_id;
 use crate::app::origin;
 use crate::app::poll::ClusterClients;
 use crate::cli::args::worker::{WorkerArgs, own_instance_from_environment};
-use crate::cli::output::print::note;
+use crate::cli::output::print::{note, warn};
 use crate::cli::service;
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -46,7 +46,7 @@ pub(super) fn credentials(login: Option<&LoginSource>) -> Result<Option<Credenti
     // rejection.
     if password.trim() != password {
         WARNED.call_once(|| {
-            note(&format!("warning: the password of {user:?} starts or ends with a space, which counts as part of it"))
+            warn(&format!("the password of {user:?} starts or ends with a space, which counts as part of it"))
         });
     }
     Ok(Some(Credentials::new(user, password)))
@@ -60,8 +60,8 @@ pub(super) fn store_config(config: &Config, connection_name: &str) -> Result<Sto
     static WARNED: std::sync::Once = std::sync::Once::new();
     if store.is_login_withheld && store.login.is_none() {
         WARNED.call_once(|| {
-            note(
-                "warning: the configured login is not sent to this event store, which has another host or less \
+            warn(
+                "the configured login is not sent to this event store, which has another host or less \
                  protection; to log in, set ESDB_ROLLOUT_STORE_USER and ESDB_ROLLOUT_STORE_PASSWORD",
             )
         });
@@ -77,7 +77,7 @@ pub(super) fn store_config(config: &Config, connection_name: &str) -> Result<Sto
 /// Creates a client for the configured event store.
 pub fn store(config: &Config, connection_name: &str) -> Result<EventStoreLog, Failure> {
     let created = EventStoreLog::new(store_config(config, connection_name)?);
-    let log = created.map_err(|e| Failure::usage(e).during("the event store"))?;
+    let log = created.map_err(|e| Failure::invalid(e).during("the event store"))?;
     Ok(log.with_origin(origin::of_this_process()))
 }
 
@@ -95,7 +95,7 @@ pub(super) fn client(cluster: &Cluster) -> Result<EventStoreLog, Failure> {
         credentials: credentials(cluster.login.as_ref())?,
         connection_name: "esdb-rollout probe".to_owned(),
     });
-    created.map_err(Failure::usage)
+    created.map_err(Failure::invalid)
 }
 
 /// Creates a [`client`] for each cluster that has an EC2 client in `managed`.
@@ -112,7 +112,7 @@ pub(super) fn clients(config: &Config, managed: &Fleets) -> Result<BTreeMap<Clus
 
 pub(super) fn store_projections(config: &Config) -> Result<Projections, Failure> {
     let created = Projections::new(&store_config(config, "")?);
-    created.map_err(|e| Failure::usage(e).during("the event store"))
+    created.map_err(|e| Failure::invalid(e).during("the event store"))
 }
 
 /// Builds a worker that manages every configured cluster. Also returns its EC2 clients.
@@ -327,7 +327,7 @@ pub(super) fn neighbours(config: &Config, of: &ClusterName) -> Neighbours {
 fn admin(cluster: &Cluster) -> Result<HttpAdmin, Failure> {
     let credentials = credentials(cluster.login.as_ref())?;
     let config = AdminConfig { tls: cluster.tls, ca_file: cluster.ca_file.clone(), credentials };
-    HttpAdmin::with_cluster_dns(config, cluster.cluster_dns.as_deref()).map_err(Failure::usage)
+    HttpAdmin::with_cluster_dns(config, cluster.cluster_dns.as_deref()).map_err(Failure::invalid)
 }
 
 /// Creates the production adapters for a cluster.

@@ -124,7 +124,7 @@ impl News {
             Self::Settled => (format!("the {kind} {what} was cancelled or replaced"), Vec::new()),
         };
 
-        let mut lines = Vec::from_iter(causes.iter().map(Why::line));
+        let mut lines = Vec::from_iter(causes.iter().map(|cause| cause.line().to_string()));
         if let Self::Moved(old) = self {
             lines.push(format!("It replaces update {old}."));
         }
@@ -141,8 +141,8 @@ impl News {
         let mut wording = Wording::informational(format!("{cluster}: {subject}"), lines, progress.update);
         if let Some(Why { code, detail, remedy, .. }) = causes.into_iter().next() {
             wording.code = Some(code);
-            wording.found = Some(detail);
-            wording.remedy = remedy;
+            wording.found = Some(detail.to_string());
+            wording.remedy = remedy.map(|remedy| remedy.to_string());
         }
         wording
     }

@@ -20,7 +20,7 @@ use crate::views::status::is_of_the_cluster;
 use crate::views::steps::{self, Step};
 use crate::views::task_failure::TaskFailure;
 use crate::views::update_state::UpdateState;
-use crate::views::{plain, short_seconds};
+use crate::views::{Audience, Suggestion, Text, plain, short_seconds};
 use crate::worker::AwsEvent;
 
 /// The UUID namespace of message ids.
@@ -78,7 +78,7 @@ pub struct Message {
     pub task_failure: Option<TaskFailure>,
     /// Problems that did not stop the update.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<Warning<Text>>,
     /// Everything that `status` reports about the cluster and the update, most urgent first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<Notice>,
@@ -274,7 +274,7 @@ impl Message {
             code: Some(reason::SCHEDULED_EVENT.to_owned()),
             found: Some(found),
             remedy: Some(remedy.to_owned()),
-            command: event.command(cluster),
+            command: event.command(cluster).to_string(),
         };
         let about = format!("{cluster}\n{}\n{}\n{:?}", event.instance, event.code, event.not_before);
         Self::standalone(cluster.clone(), &about, content, at)
@@ -418,7 +418,7 @@ fn down_lines(snapshot: &Snapshot, at: jiff::Timestamp) -> Vec<String> {
 }
 
 fn status_command(update: UpdateId) -> String {
-    format!("esdb-rollout status {update}")
+    Suggestion::Status(update).to_string()
 }
 
 fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Timestamp) -> Wording {
@@ -457,7 +457,7 @@ fn alert(snapshot: &Snapshot, problem: &Notice, at: jiff::Timestamp) -> Wording 
     {
         lines.push(format!("What to do: {remedy}"));
     }
-    lines.extend(steps::lines(&snapshot.steps));
+    lines.extend(step_lines(snapshot));
     lines.extend(notes(snapshot));
 
     let skips_a_safeguard = snapshot.steps.iter().any(|step| step.is_alternative && step.command == problem.command);
@@ -466,8 +466,8 @@ fn alert(snapshot: &Snapshot, problem: &Notice, at: jiff::Timestamp) -> Wording 
         subject,
         lines,
         code: Some(code.clone()),
-        found: Some(message.clone()),
-        remedy: remedy.clone(),
+        found: Some(message.to_string()),
+        remedy: remedy.as_deref().map(str::to_owned),
         command: command.map_or_else(|| status_command(*update), str::to_owned),
     }
 }
@@ -477,7 +477,7 @@ fn recovered(snapshot: &Snapshot, checkpoint: &Checkpoint) -> Wording {
     if let Some(line) = what_remains(snapshot, checkpoint) {
         lines.push(line);
     }
-    lines.extend(steps::lines(&snapshot.steps));
+    lines.extend(step_lines(snapshot));
     lines.extend(notes(snapshot));
     Wording::informational(recovered_subject(snapshot, checkpoint), lines, snapshot.update)
 }
@@ -536,7 +536,7 @@ fn what_remains(snapshot: &Snapshot, checkpoint: &Checkpoint) -> Option<String> 
     if snapshot.pause.is_some() {
         return Some(format!(
             "Next: `apply` is bringing its node back, and then pauses the update. To continue it: {}",
-            steps::apply_command(snapshot.update)
+            Suggestion::Continue(snapshot.update)
         ));
     }
 
@@ -562,7 +562,7 @@ fn took_over(snapshot: &Snapshot, at: jiff::Timestamp) -> Wording {
             "What to do: restart {from}. Until then, there may be no worker left to take over from {by}."
         ));
     }
-    lines.extend(steps::lines(&snapshot.steps));
+    lines.extend(step_lines(snapshot));
     Wording::informational(subject, lines, *update)
 }
 
@@ -632,11 +632,16 @@ fn ended_subject(snapshot: &Snapshot) -> String {
 
 fn ended_remedy(snapshot: &Snapshot) -> Option<String> {
     if let Some(remedy) = &snapshot.progress.remedy {
-        return Some(remedy.clone());
+        return Some(remedy.to_string());
     }
     if let Some(reason) = snapshot.progress.reasons.first() {
         return Some(reason.remedy.clone());
     }
     let first_alert = snapshot.notices.iter().find(|notice| notice.severity == Severity::Alert)?;
-    first_alert.remedy.clone()
+    first_alert.remedy.as_deref().map(str::to_owned)
+}
+
+fn step_lines(snapshot: &Snapshot) -> Vec<String> {
+    let audience = Audience::default();
+    steps::lines(&snapshot.steps, &audience).iter().map(|line| audience.line(line)).collect()
 }

@@ -147,7 +147,7 @@ impl Snapshot {
         {
             notice.severity = Severity::Alert;
             if let Some(why) = self.pause.as_ref().and_then(|pause| pause.why.as_ref()) {
-                notice.message = format!("{}; the update was paused: {why}", notice.message);
+                notice.message.push(format!("; the update was paused: {why}"));
             }
             self.problem = Some(notice.clone());
         }
@@ -251,7 +251,7 @@ mod tests {
         let status =
             UpdateStatus::in_history(UPDATE, &history, &LiveObservations::default(), jiff::Timestamp::UNIX_EPOCH);
         let snapshot = Snapshot::of(&"prod".into(), &history, status);
-        snapshot.notices[0].command.clone().unwrap_or_else(|| format!("esdb-rollout status {UPDATE}"))
+        snapshot.notices[0].command.as_deref().map_or_else(|| format!("esdb-rollout status {UPDATE}"), str::to_owned)
     }
 
     #[test]

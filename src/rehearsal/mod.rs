@@ -61,8 +61,8 @@ use crate::store::checkpoint;
 use crate::store::requests::submit;
 use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
-use crate::views::canary;
 use crate::views::trouble::UpdateStatus;
+use crate::views::{Audience, Reader, canary};
 use crate::worker::{ClusterHandle, ClusterPoller, Commands, Limits, StartPoint, Stop, Worker, WorkerError};
 use commands::{Proxy, SimulatedCommands};
 use freeze::RehearsedFreeze;
@@ -310,7 +310,7 @@ async fn run_update(
     let stop_remark = worker.stop().await?;
     let remarks = [
         stop_remark,
-        canary::notice(history.update()).map(|notice| notice.message),
+        canary::notice(history.update()).map(|notice| notice.message.to_string()),
         commands.remark(),
         stage.auto_scaling_remark(),
         freezing.map(RehearsedFreeze::remark),
@@ -430,14 +430,18 @@ async fn cluster_handle(options: &Options, stage: &Stage) -> Result<ClusterHandl
     })
 }
 
-/// The update's status, with a poll of its cluster and without remedies.
+pub(crate) fn reader() -> StatusReader {
+    StatusReader::default().read_by(&Audience { is_brief: true, ..Audience::of(Reader::Rehearsal) })
+}
+
+/// The update's status, with a poll of its cluster.
 async fn final_status(tracked: &Tracked, cluster: &ClusterHandle, clock: &dyn Clock) -> UpdateStatus {
     let mut poller = ClusterPoller::of_handle(cluster);
     poller.poll(tracked.members(), clock).await;
     if let Err(error) = poller.describe_silent(tracked.members(), &*cluster.fleet).await {
         tracing::debug!(%error, "cannot describe the instances of the unresponsive nodes");
     }
-    StatusReader::default().status(tracked, Some(poller.latest()), clock).without_remedies(tracked.history.update())
+    reader().status(tracked, Some(poller.latest()), clock)
 }
 
 /// A handle to a worker task.

@@ -1,5 +1,6 @@
 //! The events section: a collapsed table of all events.
 
+use jiff::tz::TimeZone;
 use maud::{Html, html};
 
 use super::text::{utc_day, utc_time, words};
@@ -27,7 +28,7 @@ pub fn events(history: &History) -> Html {
                     @for day in days {
                         tbody {
                             tr { th colspan="5" scope="rowgroup" { @if let Some(first) = day.first() { (utc_day(first.at)) } } }
-                            @for line in day.iter().map(|recorded| Line::with_origin(recorded, history)) {
+                            @for line in day.iter().map(|recorded| Line::with_origin(recorded, history, &TimeZone::UTC)) {
                                 tr {
                                     td { (utc_time(line.at)) }
                                     td { (line.revision) }

@@ -16,12 +16,12 @@ use crate::lifecycle::state::{Body, End, Recorded, State};
 use crate::update::History;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::{noun, options, with_arguments};
-use crate::views::origins;
 use crate::views::progress::Progress;
 use crate::views::status::is_of_the_cluster;
 use crate::views::steps::{end_first, marked_lines};
 use crate::views::trouble::UpdateStatus;
 use crate::views::update_state::UpdateState;
+use crate::views::{Suggestion, origins};
 use crate::views::{node_condition, short_seconds};
 
 /// The request time is shown if the update started more than this many seconds later.
@@ -171,10 +171,10 @@ fn follow_up_actions(account: &UpdateStatus, state: &State, history: &History) -
     let has_own_steps = failure_steps.iter().any(|step| Some(step) != end_active.as_ref());
     if let Some(later) = account.done_by {
         actions.push(html! {
-            "A later update has since done this work, so no retry is needed: " code { "esdb-rollout report " (later) }
+            "A later update has since done this work, so no retry is needed: " code { (Suggestion::Report(later)) }
         });
     } else if let Some(undo) = account.later.rolled_back_by.or(account.later.rolling_back) {
-        actions.push(html! { "A later update rolls this one back: " code { "esdb-rollout report " (undo) } });
+        actions.push(html! { "A later update rolls this one back: " code { (Suggestion::Report(undo)) } });
     } else if !has_own_steps {
         let commands = next_commands(end, progress, state);
         let is_blocked = !commands.is_empty() && failure_steps.is_empty() && !matches!(end, End::Superseded(_));
@@ -229,19 +229,17 @@ fn next_commands(end: &End, progress: &Progress, state: &State) -> Vec<Html> {
 
     match end {
         End::Superseded(e) => {
-            vec![html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } }]
+            vec![html! { "Check the superseding update: " code { (Suggestion::Report(e.superseded_by)) } }]
         }
         End::Cancelled(_) | End::Failed(_) if is_half_done => vec![
             html! {
                 "The update left the new instance type on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
-                code { "esdb-rollout retry " (update) }
+                code { (Suggestion::Retry(update)) }
             },
-            html! { "Or, to roll back" (state.rollback_target()) ": " code { "esdb-rollout rollback " (update) } },
+            html! { "Or, to roll back" (state.rollback_target()) ": " code { (Suggestion::Rollback(update)) } },
         ],
         End::Cancelled(_) if is_unfinished_task => {
-            vec![
-                html! { "Not every node was finished. To finish the update: " code { "esdb-rollout retry " (update) } },
-            ]
+            vec![html! { "Not every node was finished. To finish the update: " code { (Suggestion::Retry(update)) } }]
         }
         End::Completed(_) | End::Failed(_) | End::Cancelled(_) | End::Rejected(_) => Vec::new(),
     }
@@ -277,7 +275,7 @@ fn notice_lines(account: &UpdateStatus, state: &State, at: Timestamp) -> Vec<Str
     // Only an unfinished update lists its steps.
     let line =
         |notice: &Notice| if notice.in_steps && state.end.is_none() { notice.line(at) } else { notice.advice(at) };
-    notices.map(line).collect()
+    notices.map(|notice| line(notice).to_string()).collect()
 }
 
 /// The time of the request, if the update began much later.

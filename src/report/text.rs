@@ -13,8 +13,6 @@ pub fn sanitize(html: &str) -> String {
     let shown = |c: char| match c {
         '\r' => None,
         '\t' => Some(' '),
-        // Bidirectional embeddings, overrides and isolates. Right-to-left letters are shown correctly without them.
-        '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => Some('·'),
         c => Some(c),
     };
     let html: String = html.chars().filter_map(shown).collect();

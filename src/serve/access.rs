@@ -146,8 +146,8 @@ fn parse_tokens(text: &str) -> Result<Vec<Token>, String> {
         }
         if token.len() < MIN_TOKEN_LEN {
             return Err(format!(
-                "the token on line {number} is shorter than {MIN_TOKEN_LEN} characters; generate one with: openssl \
-                 rand -hex 16"
+                "the token on line {number} is shorter than {MIN_TOKEN_LEN} characters; generate one with: \
+                 `openssl rand -hex 16`"
             ));
         }
 

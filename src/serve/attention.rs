@@ -71,7 +71,7 @@ pub(super) struct AttentionItem {
 
 impl AttentionItem {
     fn of_notice(kind: Kind, notice: &Notice) -> Self {
-        let title = notice.title.as_ref().unwrap_or(&notice.message).clone();
+        let title = notice.title.as_deref().unwrap_or(&notice.message).to_owned();
         Self { kind, title, update: None, since: notice.since }
     }
 

@@ -28,6 +28,7 @@ use crate::store::reads::{is_deleted, read_all, read_update};
 use crate::store::status::{Intervals, Scope, StatusReader, read_without_leader};
 use crate::store::tracked::{Tracked, read_many};
 use crate::update::Warning;
+use crate::views::Text;
 use crate::views::progress::Progress;
 use crate::views::trouble::{LiveObservations, UpdateStatus};
 use crate::worker::{AwsEvent, Freeze, events_of_aws};
@@ -72,7 +73,7 @@ pub(super) struct Summary {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<Warning<Text>>,
     pub target_instance_type: Option<InstanceType>,
     pub by: Option<String>,
     pub why: Option<String>,

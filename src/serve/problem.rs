@@ -92,9 +92,11 @@ impl From<ReadError> for ApiProblem {
 impl From<Failure> for ApiProblem {
     fn from(failure: Failure) -> Self {
         let text = failure.to_string();
-        let with_default = |status, default_remedy: &str| match failure.causes_and_remedy() {
-            Some((error, remedy)) => ApiProblem::new(status, error, remedy),
-            None => ApiProblem::new(status, &text, default_remedy),
+        let with_default = |status, default_remedy: &str| match &failure {
+            Failure::Error { causes, remedy: Some(remedy), .. } => {
+                ApiProblem::new(status, causes.to_string().trim_end(), remedy.to_string().trim_end())
+            }
+            _ => ApiProblem::new(status, &text, default_remedy),
         };
         match failure.exit() {
             Exit::Usage => {

@@ -295,6 +295,12 @@ pub(super) struct ClusterView {
     /// The cluster's state in one line. Absent if its nodes were not polled.
     #[serde(skip_serializing_if = "Option::is_none")]
     headline: Option<String>,
+    /// The headline without the cluster's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    summary: Option<String>,
+    /// The cluster's health in a few words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    brief: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     attention: Option<Attention>,
     /// Everything that needs an operator, most urgent first.
@@ -352,7 +358,8 @@ impl ClusterView {
             _ => Vec::new(),
         };
 
-        let Status { headline, members, notices, steps, .. } = status;
+        let brief = status.brief();
+        let Status { headline, summary, members, notices, steps, .. } = status;
         let last_change = updates.latest_with(|outline| outline.has_selected_a_node);
         let node_view = |member: Member| NodeView {
             instance_type: types.and_then(|types| instance_type(&member, types, last_change)),
@@ -375,9 +382,11 @@ impl ClusterView {
             scheduled_events: updates
                 .scheduled_events
                 .iter()
-                .map(|event| AwsNotice { what: event.what(clock.wall()), command: event.command(name) })
+                .map(|event| AwsNotice { what: event.what(clock.wall()), command: event.command(name).to_string() })
                 .collect(),
             headline,
+            summary,
+            brief,
             attention,
             needs_operator,
             notices,

@@ -63,7 +63,10 @@ export async function assertRecordAndPresent(page, cluster) {
   await page.locator('#nodes li', { hasText: first }).getByText('down at the update’s end').waitFor();
   assert.deepEqual(await polls(), Array(3).fill('now: follower'));
 
-  replaced = { cluster: { nodes: [], headline: undefined }, update: { verdict: 'running', notRunning: [first] } };
+  replaced = {
+    cluster: { nodes: [], summary: undefined, brief: undefined },
+    update: { verdict: 'running', notRunning: [first] },
+  };
   await page.locator('#nodes li', { hasText: first }).getByText('last recorded as down').waitFor();
   assert.deepEqual(await polls(), Array(3).fill('now: unknown'));
 

@@ -64,15 +64,15 @@ async function assertLoadingStates(/** @type {Page} */ page, /** @type {Cluster}
 
 /** Replaces the worker's findings about a paused update's cluster, and checks that the page adds none of its own. */
 async function assertServerVerdict(/** @type {Page} */ page) {
-  const headline = 'sim: this machine cannot reach any node';
+  const summary = 'this machine cannot reach any node';
   await editStatus(page, (json) => {
     const notices = [{ code: 'nodeUnreachable', severity: 'warning', message: markup('notice-text') }];
     const needsOperator = [{ kind: 'alert', title: 'no node responds' }];
-    Object.assign(json.clusters[0], { headline, notices, attention: 'alert', needsOperator });
+    Object.assign(json.clusters[0], { summary, notices, attention: 'alert', needsOperator });
     Object.assign(json.clusters[0].update, { recommended: undefined, worker: 'replaced-worker' });
   });
   await page.locator('#about', { hasText: 'replaced-worker' }).waitFor();
-  assert.equal(await page.locator('#cluster').textContent(), headline);
+  assert.equal(await page.locator('#cluster').textContent(), `sim: ${summary}`);
   assert.equal(await page.locator('#alerts').getAttribute('data-state'), 'failed');
   await assertShownAsText(page, 'notice-text', ['alerts']);
   assert.equal(await page.locator('#commands .first, #next:not(:empty)').count(), 0, 'the page promises to continue');

@@ -142,7 +142,7 @@ fn setup(fixture: &Fixture, user: &str, options: &str) -> String {
 #[track_caller]
 fn assert_ready(fixture: &Fixture, options: &str) {
     let output = shell(fixture, &format!("{PLAN} {options}"), 0, &["READY"])
-        + &shell(fixture, &format!("{DOCTOR} {options}"), 0, &["0 checks failed, 0 warnings"]);
+        + &shell(fixture, &format!("{DOCTOR} {options}"), 0, &["All checks passed."]);
     assert!(!output.contains("ADMIN.cred") && !output.contains("warning:"), "{output}");
 }
 
@@ -162,7 +162,7 @@ fn assert_resizes(fixture: &Fixture) {
 #[track_caller]
 fn advice(output: &str) -> &str {
     let line = output.lines().find(|line| line.contains("ADMIN.cred")).unwrap_or_else(|| panic!("no advice: {output}"));
-    &line[line.find("esdb-rollout ").unwrap()..]
+    line[line.find("esdb-rollout ").unwrap()..].trim_end_matches('`')
 }
 
 /// An ACL or policy that gives every permission to these roles.

@@ -51,7 +51,7 @@ fn a_shared_store_needs_consent_once_and_the_manuals_filter_hides_it() {
 
     // Before the first write, the note is part of `setup` and `doctor`.
     assert_outcome(setup(&fixture, &[]), 0, &[SHORT_NOTE]);
-    assert_outcome(fixture.outcome(&["doctor"]), 0, &[SHORT_NOTE, "0 warnings"]);
+    assert_outcome(fixture.outcome(&["doctor"]), 0, &[SHORT_NOTE, "All checks passed."]);
 
     // A refused plan lists it too.
     let (code, typo) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg"]);
@@ -68,8 +68,12 @@ fn a_shared_store_needs_consent_once_and_the_manuals_filter_hides_it() {
     assert_eq!(code, 0, "{plan}{notes}");
     assert!(notes.contains(SHORT_NOTE), "{plan}{notes}");
     assert!(plan.contains("must resubscribe"), "{plan}{notes}");
-    assert!(!plan.contains("writes to the cluster"), "{plan}");
-    assert_outcome(fixture.command(&PLAN).args(&["--canary=1m"]).outcome(), 0, &["The canary writes to the cluster"]);
+    assert!(!plan.contains("of $all receive"), "{plan}");
+    assert_outcome(
+        fixture.command(&PLAN).args(&["--canary=1m"]).outcome(),
+        0,
+        &["of $all receive the canary's writes"],
+    );
 
     // A freeze is the first write, and no command needs the key after it.
     fixture.allow_writes(FILE);
@@ -85,7 +89,7 @@ fn a_shared_store_needs_consent_once_and_the_manuals_filter_hides_it() {
     // Write more kinds of streams.
     fixture.extend_config(CHANNEL);
     let resize = fixture.command(&RESIZE).args(&["--nodes", "esdb-4", "--probe", "--yes"]);
-    assert_outcome(resize.outcome(), 0, &["The probe writes to the cluster"]);
+    assert_outcome(resize.outcome(), 0, &["of $all receive the probe's writes"]);
     fixture.run_retrying(&["probe", "--for", "1"]);
     fixture.run_ok(&["resume", "--after-failures"]);
 
@@ -177,7 +181,7 @@ fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
     let set_up = setup(&fixture, &["--store", &format!("esdb://{}?tls=false", store.node(1))]);
     fixture.extend_config(CHANNEL);
     let probed = fixture.command(&PLAN).args(&["--accept-downtime", "--probe"]).outcome();
-    assert_outcome(probed, 0, &["The probe writes to the cluster", SHORT_NOTE]);
+    assert_outcome(probed, 0, &["of $all receive the probe's writes", SHORT_NOTE]);
     for line in [&[&resize[..], &["--probe"]].concat()[..], &["probe", "--for", "1"]] {
         assert_outcome(fixture.outcome(line), exit::REFUSED, &["the probe's first write", KEY]);
     }

@@ -141,7 +141,7 @@ fn follow_the_readme(is_secure: bool) {
 
     let (code, output) = fixture.command(&apply).input("yes\n").outcome();
     assert_eq!(code, 0, "{output}");
-    assert!(output.contains("nothing starts a stopped node"), "{output}");
+    assert!(output.contains("must stay awake and online"), "{output}");
     assert!(!output.contains("AWS credentials"), "a long-term key does not expire: {output}");
     assert_ne!(events(&fixture), events_before);
     assert_running(&fixture, 3);
@@ -177,7 +177,7 @@ fn nothing_is_written_without_a_confirmation() {
 
     let (code, output) = fixture.outcome(&["plan", "--target-type", "m6i.xlarge"]);
     assert_eq!(code, exit::REFUSED, "a missing standing worker refuses the plan: {output}");
-    assert!(output.contains("\nSTEP  NODE "), "{output}");
+    assert!(output.contains("\n  1  esdb-"), "{output}");
 
     // The question is declined, or cannot be answered.
     let (code, output) = fixture.command(&RESIZE).input("no\n").outcome();

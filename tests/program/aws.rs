@@ -71,9 +71,9 @@ fn another_account_with_the_same_addresses_is_refused() {
     assert_unchanged(&fixture);
 
     // The account may be omitted or have hyphens, but must otherwise be a number.
-    assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &PLAN), 0, &["AWS account: 123456789012"]);
+    assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &PLAN), 0, &["AWS account   123456789012"]);
     assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &["doctor"]), 0, &["every worker is upgraded", ACCOUNT_LINE]);
-    assert_outcome(fixture.outcome_with("123456789012", "1234-5678-9012", &["doctor"]), 0, &["0 warnings"]);
+    assert_outcome(fixture.outcome_with("123456789012", "1234-5678-9012", &["doctor"]), 0, &["All checks passed."]);
     assert_outcome(fixture.outcome_with("123456789012", "prod", &PLAN), exit::USAGE, &["aws_account", "12 digits"]);
 }
 
@@ -117,7 +117,7 @@ fn a_slow_clock_is_noticed_and_is_not_in_the_digest() {
     // A plan gets a warning, and keeps its digest.
     let verbose = [&PLAN[..], &["--verbose"]].concat();
     let (_, accurate) = fixture.outcome(&verbose);
-    let digest = accurate.lines().find(|line| line.starts_with("digest: ")).unwrap();
+    let digest = accurate.lines().find(|line| line.starts_with("Digest  ")).unwrap();
     assert_outcome(run_against(&fixture, &later, &verbose), 0, &["warning  clockDiffers", digest]);
 
     // A plan that depends on the time is refused.
@@ -129,6 +129,10 @@ fn a_slow_clock_is_noticed_and_is_not_in_the_digest() {
     let (code, output) = fixture.command(&freeze).env_remove("AWS_ACCESS_KEY_ID").outcome();
     assert_eq!(code, 0, "without AWS, a node confirms the clock: {output}");
     assert!(!output.contains("clock"), "without AWS, a node confirms the clock: {output}");
+
+    // Under `sudo`, the person is recorded.
+    assert_outcome(fixture.command(&freeze).env("USER", "root").env("SUDO_USER", "bob").outcome(), 0, &["bob froze"]);
+    assert_outcome(fixture.outcome(&["history", "--since", "2020-01-01"]), 0, &["by bob (sudo as root, "]);
 }
 
 #[expect(clippy::disallowed_methods, reason = "the SDK compares an expiry with the real time")]

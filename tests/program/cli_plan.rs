@@ -54,10 +54,25 @@ fn a_plan_is_shown_and_changes_nothing() {
 
     // The plan of a healthy cluster has only its summary, its steps and the next command.
     let (code, healthy, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--strict"]);
-    let first_words: Vec<&str> = healthy.lines().map(|line| line.split(' ').next().unwrap()).collect();
+    let first_words: Vec<&str> =
+        healthy.lines().map(|line| line.split_whitespace().next().unwrap_or_default()).collect();
     assert_eq!(
         first_words,
-        ["READY:", "", "AWS", "STEP", "1", "2", "3", "4", "One", "Subscribers", "", "To", ""],
+        [
+            "READY:",
+            "",
+            "1",
+            "2",
+            "3",
+            "4",
+            "",
+            "AWS",
+            "Writes",
+            "Subscribers",
+            "",
+            "To",
+            env!("CARGO_BIN_EXE_esdb-rollout")
+        ],
         "{healthy}"
     );
     assert_eq!(code, 0, "{healthy}");
@@ -68,8 +83,8 @@ fn a_plan_is_shown_and_changes_nothing() {
     for part in [
         "note     restartPolicy",
         "note     vcpuQuota",
-        "\nprobe: off\n",
-        "cannot be estimated: no previous update",
+        "\nProbe         off\n",
+        "for an unknown time: no previous update",
         "TARGET SIZE",
     ] {
         assert!(verbose.contains(part), "{part} in {verbose}");
@@ -99,9 +114,9 @@ fn a_plan_is_shown_and_changes_nothing() {
 
     for line in [
         &*format!(" start --target-type r6i.large --plan-digest {digest}"),
-        "One leader election pauses writes",
+        "pause once, for a few seconds",
         // The target type has fewer vCPUs.
-        "TARGET SIZE",
+        "New size",
     ] {
         assert!(table.contains(line), "{line} in {table}");
     }
@@ -343,9 +358,9 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
 
     for line in [
         "NOT READY: command `upgrade version=26.0.4` on prod would wait, because the cluster is frozen\n",
-        "\neach node: run hook `drain`, run command `upgrade version=26.0.4`, wait for the process to restart, catch up\n",
-        "\nhooks: before_node = drain, while_out = 127.0.0.1:9 (they run only if the worker",
-        "\nprobe: a write that waits longer than 5 s blocks the next node\n",
+        "\nEach node     run hook `drain`, run command `upgrade version=26.0.4`, wait for the process to restart, catch up\n",
+        "\nHooks         before_node = drain, while_out = 127.0.0.1:9 (they run only if the worker",
+        "\nProbe         a write that waits longer than 5 s blocks the next node\n",
         "\nBLOCKED  frozen: ada froze prod until",
     ] {
         assert!(text.contains(line), "{line} in {text}");

@@ -60,7 +60,7 @@ fn a_resize_completes_if_the_user_disables_verification_for_the_store() {
     assert_outcome(
         fixture.outcome_with(&key, "", &["doctor"]),
         exit::ERROR,
-        &["valid only for *.lab.test. Fix: set `cluster_dns`"],
+        &["valid only for *.lab.test\n", "fix: set `cluster_dns`"],
     );
     assert_outcome(
         fixture.outcome_with(NAME, "lab.test", &PLAN),
@@ -120,7 +120,7 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     assert_outcome(
         fixture.outcome_with(store, &own_store, &["doctor"]),
         exit::ERROR,
-        &[&remedies[..], &["Fix: the event store's"]].concat(),
+        &[&remedies[..], &["fix: the event store's"]].concat(),
     );
     assert_outcome(fixture.outcome_with(store, &own_store, &PLAN), exit::REFUSED, &remedies);
 }

@@ -57,7 +57,7 @@ fn plan_and_apply_name_a_missing_timeout_or_shell_if_this_process_would_run_a_ho
     fixture.write(FILE, with_worker);
     let apply = fixture.command(&["apply", "--target-type", "m6i.xlarge", "--yes"]);
     let apply = apply.env("MISSING_FILE", "timeout").spawn("apply");
-    apply.wait_for_log("Ctrl-C is safe", 120);
+    apply.wait_for_log("returns the current node to service", 120);
     assert!(apply.log().contains(warning));
 }
 

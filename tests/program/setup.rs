@@ -227,7 +227,7 @@ fn one_address_of_an_insecure_cluster_is_enough() {
         &[&replaced, &replaced],
     );
     let (_, table) = fixture.outcome(&["doctor", "--config", "changed.toml"]);
-    assert!(table.contains("store, clusters.esdb") && table.contains("1 check failed"), "{table}");
+    assert!(table.contains("(also for cluster esdb)") && table.contains("1 check failed"), "{table}");
 
     stage.world.with(|world| world.facts_mut().denied.insert("ModifyInstanceAttribute".into()));
     assert_problems(doctor(&fixture), exit::ERROR, &["failed clusters.esdb iam: ec2:ModifyInstanceAttribute*policy"]);

@@ -638,7 +638,7 @@ class Script(JobTest):
     def test_the_steps_of_the_manual_need_no_init(self) -> None:
         doctor = self.run_script(module.arn, json.dumps({"command": ["doctor"]}))
         self.assertEqual(doctor.returncode, 0, doctor.stdout + doctor.stderr)
-        self.assertEqual(doctor.stdout.splitlines()[-2:], ["0 checks failed, 0 warnings.", "SUCCEEDED {}"])
+        self.assertEqual(doctor.stdout.splitlines()[-2:], ["All checks passed.", "SUCCEEDED {}"])
 
         restart = self.run_script(module.arn, json.dumps(RESTART | {"nodes": ["esdb-1"]}))
         self.assertEqual(restart.returncode, 0, restart.stdout + restart.stderr)

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout::cli::Client;
 use esdb_rollout::cli::heard::observe;
 use esdb_rollout::config::Config;
 use esdb_rollout::config::notify::Occasion;
@@ -73,7 +74,7 @@ impl Diagnosis {
     fn from_status(account: &UpdateStatus) -> Option<Self> {
         let trouble = account.trouble.as_ref()?;
         let node = trouble.node.as_ref().map(ToString::to_string);
-        Some(Self { node, code: trouble.why.code.clone(), remedy: trouble.why.remedy.clone() })
+        Some(Self { node, code: trouble.why.code.clone(), remedy: trouble.why.remedy.as_deref().map(str::to_owned) })
     }
 
     fn from_json(trouble: &Value) -> Option<Self> {
@@ -86,7 +87,7 @@ impl Diagnosis {
 async fn status(rig: &Rig) -> (Revision, UpdateStatus) {
     loop {
         // Retry, because the event store is occasionally without a leader.
-        if let Ok(loaded) = observe(&*rig.log, &*rig.clock, &configured(), rig.update).await {
+        if let Ok(loaded) = observe(rig.update, Client::new(&configured(), &*rig.log, &*rig.clock)).await {
             return (loaded.tracked.history.recorded().last().unwrap().revision, loaded.status(&*rig.clock));
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -227,7 +228,7 @@ impl Page {
 
         // The report's poll of the nodes may show a lost quorum, which is more urgent.
         let title = if report.contains("the cluster has no quorum") { None } else { Some(&trouble.title) };
-        let parts = [title, advice].into_iter().flatten();
+        let parts = [title.map(String::as_str), advice.map(|advice| advice.as_str())].into_iter().flatten();
         let missing = parts.filter(|part| !report.contains(&part.to_lowercase().replace('`', "")));
         missing.map(|part| format!("the report lacks: {part}")).collect()
     }

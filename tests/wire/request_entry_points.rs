@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use esdb_rollout::cli::{CliCommand, ClusterPolls, CommandLine, apply, capture_output, start};
+use esdb_rollout::cli::{CliCommand, Client, CommandLine, apply, capture_output, start};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{Revision, StreamName, UpdateId};
 use esdb_rollout::event::UpdateRequested;
@@ -103,9 +103,8 @@ impl Clients {
         let line = ["x", "start", "--by=ada"].into_iter().chain(options.iter().map(String::as_str));
         let command = CommandLine::read_from(line).map_err(|error| error.to_string())?.command;
         let CliCommand::Start(args) = command else { panic!("expected the start subcommand") };
-        let polls = ClusterPolls { config: &self.config, clients: None, clock: &*self.rig.clock };
-        let result =
-            start::execute(args, async |_| Err("no access to EC2".to_owned()), None, &*self.store, &polls).await;
+        let client = Client::new(&self.config, &*self.store, &*self.rig.clock);
+        let result = start::execute(args, async |_| Err("no access to EC2".to_owned()), client).await;
         self.reading(result.unwrap_err().to_string())
     }
 
@@ -299,8 +298,8 @@ async fn refusal_of(command: &[&str], document: &Value, rig: &Rig, config: &Conf
 
     let result = match CommandLine::read_from([&["x"], command, &[&from]].concat()).unwrap().command {
         CliCommand::Start(args) => {
-            let polls = ClusterPolls { config, clients: None, clock: &*rig.clock };
-            Box::pin(start::execute(args, async |_| Err("no access to EC2".to_owned()), None, &*rig.log, &polls)).await
+            let client = Client::new(config, &*rig.log, &*rig.clock);
+            Box::pin(start::execute(args, async |_| Err("no access to EC2".to_owned()), client)).await
         }
         CliCommand::Apply(args) => {
             let (_signals, interrupts) = tokio::sync::watch::channel(apply::Interrupt::None);

@@ -18,7 +18,7 @@ use std::time::Duration;
 use clap::Parser;
 use esdb_rollout::admissions;
 use esdb_rollout::cli::apply::{self, ApplyArgs, Foreground, Interrupt};
-use esdb_rollout::cli::capture_output;
+use esdb_rollout::cli::{Client, capture_output};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::{ClusterName, UpdateId};
@@ -209,7 +209,10 @@ impl Fixture {
 
     async fn status(&self) -> esdb_rollout::views::trouble::UpdateStatus {
         let Rig { log, clock, update, .. } = &self.rig;
-        esdb_rollout::cli::heard::observe(&**log, &**clock, &Config::default(), *update).await.unwrap().status(&**clock)
+        esdb_rollout::cli::heard::observe(*update, Client::new(&Config::default(), &**log, &**clock))
+            .await
+            .unwrap()
+            .status(&**clock)
     }
 
     /// Asserts that the update is paused after one node, with nothing left behind.

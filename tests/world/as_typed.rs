@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::commands::parse;
-use esdb_rollout::cli::{CliCommand, capture_output, list};
+use esdb_rollout::cli::{CliCommand, Client, capture_output, list};
 use esdb_rollout::config::Config;
 use esdb_rollout::event::UpdateRequested;
 use esdb_rollout::views::plan::PlanView;
@@ -61,7 +61,7 @@ async fn one_line_of_the_plan_has_the_schedule_and_a_past_start_warns() {
         ),
     ] {
         let text = plan(options, Spec::default()).await;
-        assert_eq!(text.lines().find_map(|line| line.strip_prefix("schedule: ")), line, "{text}");
+        assert_eq!(text.lines().find_map(|line| line.strip_prefix("Schedule      ")), line, "{text}");
         assert!(text.starts_with(verdict), "{text}");
         assert_eq!(text.contains("notBeforePassed"), verdict != "READY:", "{text}");
     }
@@ -70,8 +70,8 @@ async fn one_line_of_the_plan_has_the_schedule_and_a_past_start_warns() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_plan_of_a_canary_does_not_promise_one_election() {
     let text = plan(&[], Spec::default().with_canary(Some(CanarySpec { seconds: 60.0 })).unwrap()).await;
-    assert!(!text.contains("One leader election"), "{text}");
-    assert!(text.contains("up to 6 leader elections"), "{text}");
+    assert!(!text.contains("pause once"), "{text}");
+    assert!(text.contains("up to 6 to elect the canary"), "{text}");
 }
 
 #[test]
@@ -131,7 +131,9 @@ async fn list_reads_many_clusters_concurrently() {
     let Ok(CliCommand::List(args)) = parse(&["list"]) else { panic!("expected the list subcommand") };
 
     let started = rig.clock.now();
-    list::execute(args, &Config::parse("x.toml".as_ref(), &text).unwrap(), None, &*rig.log, &*rig.clock).await.unwrap();
+    list::execute(args, Client::new(&Config::parse("x.toml".as_ref(), &text).unwrap(), &*rig.log, &*rig.clock))
+        .await
+        .unwrap();
     let round_trips = rig.clock.now().since(started).as_secs();
     assert!(round_trips < 50, "{round_trips}");
 }

@@ -1,17 +1,24 @@
 //! Origins in the outputs, and a cluster's audit trail.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use esdb_rollout::cli::failure::Failure;
+use esdb_rollout::cli::list::{self, ListArgs, ListOutput};
+use esdb_rollout::cli::{Client, capture_output, take_captured_stdout};
 use esdb_rollout::codec::{decode, encode_command};
-use esdb_rollout::domain::ids::{Revision, UpdateId};
-use esdb_rollout::event::{CancelRequested, CheckWaived, Event, PauseRequested, ResumeRequested, UpdateRequested};
+use esdb_rollout::config::Config;
+use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
+use esdb_rollout::event::{
+    ApprovalGranted, CancelRequested, CheckWaived, Event, Gate, PauseRequested, ResumeRequested, UpdateRequested,
+};
+use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{Expected, NewEvent, StoredEvent};
 use esdb_rollout::sim::model::Write;
 use esdb_rollout::store::reads::{UNTIMED, read_all};
 use esdb_rollout::store::streams::freeze_stream;
 use esdb_rollout::update::History;
-use esdb_rollout::views::screen::Form;
 use esdb_rollout::views::timeline;
 use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout::{AuditTrail, report};
@@ -67,7 +74,7 @@ fn outputs(rig: &Rig, events: &[StoredEvent]) -> [String; 3] {
     let status = UpdateStatus::in_history(rig.update, &history, &LiveObservations::default(), now);
     [
         status.to_string(),
-        timeline::screen(&history, Form::Full, &jiff::tz::TimeZone::UTC).to_string(),
+        timeline::screen(&history, &Default::default()).to_string(),
         report::render(&status, &history, now, None),
     ]
 }
@@ -175,6 +182,7 @@ async fn the_trail_has_a_clusters_events_since_a_time_in_the_stores_order() {
             superseding.update
         );
         let expected = [
+            "2 UpdateRequested",
             "4 UpdateRequested",
             "4 UpdateRejected",
             "0 ClusterThawed: by ada (login ops, on laptop)",
@@ -192,7 +200,93 @@ async fn the_trail_has_a_clusters_events_since_a_time_in_the_stores_order() {
         superseding.delete(superseding.update.stream().as_str(), deletion).await;
         let denied = tapped(&rig, Arc::new(Denied(rejected.update.stream().0)));
         let (rows, unreadable) = trail(&denied, since).await;
-        assert_rows(&rows, &[expected[2], &cancel, expected[5], "3 UpdateAdmitted: its history has been deleted"]);
+        assert_rows(
+            &rows,
+            &[expected[0], expected[3], &cancel, expected[6], "3 UpdateAdmitted: its history has been deleted"],
+        );
         assert_eq!(unreadable, 1);
+        let (csv, result) = changes(&denied, since).await;
+        let results = Vec::from_iter(csv.iter().map(|row| &row["result"]));
+        assert_eq!(results, ["superseded", "its history has been deleted", "its history is unreadable"]);
+        assert!(result.is_err());
+
+        // An update that was released before the period is not read.
+        let (_, unreadable) = trail(&tapped(&rig, Arc::new(Denied(earlier.update.stream().0))), since).await;
+        assert_eq!(unreadable, 0);
+
+        // Admissions that are lost within the period are reported, and earlier losses are not.
+        let admissions = ClusterName::from("prod").admission_stream();
+        sleep(Duration::from_secs(60)).await;
+        rig.log.set_max_count(&admissions, 1).await.unwrap();
+        for (since, expected) in [(since, vec![&admissions]), (rig.clock.wall(), Vec::new())] {
+            let trail = AuditTrail::read(&*rig.log, &*rig.clock, &"prod".into(), since, |_| {}).await.unwrap();
+            assert_eq!(Vec::from_iter(trail.truncated.iter().map(|(stream, _)| stream)), expected);
+        }
     }
+}
+
+/// The rows of `list --since --output csv`.
+async fn changes(rig: &Rig, since: Timestamp) -> (Vec<BTreeMap<String, String>>, Result<Exit, Failure>) {
+    capture_output();
+    let args = ListArgs { cluster: Some("prod".into()), limit: None, since: Some(since), output: ListOutput::Csv };
+    let result = list::execute(args, Client::new(&Config::default(), &*rig.log, &*rig.clock)).await;
+    let text = take_captured_stdout();
+    (csv::Reader::from_reader(text.as_bytes()).deserialize().map(Result::unwrap).collect(), result)
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn each_change_of_a_period_is_one_row_of_text() {
+    let rig = Rig::new(quick_world(3));
+    let [booked, forgotten, gated] = [1, 2, 3].map(|n| another(&rig, n));
+    let (_worker, _stop) = rig.spawn(0);
+    let sudo = json!({ "user": "root", "sudoUser": "ada", "host": "laptop" });
+    let in_days = |days: u64| Some(rig.clock.wall() + Duration::from_hours(24 * days));
+
+    append(&booked, UpdateRequested { not_before: in_days(8), ..resize("esdb-1") }, ada()).await;
+    append(&forgotten, UpdateRequested { not_before: in_days(9), ..resize("esdb-3") }, ada()).await;
+    let why = Some("=SUM(A1), \"more\"\nmemory\u{202e}".to_owned());
+    let request = UpdateRequested {
+        by: Some("ada".into()),
+        why,
+        gates: Some(vec![Gate::AfterFirst]),
+        nodes: Some(vec!["esdb-2".into(), "esdb-4".into()]),
+        ..resize("esdb-2")
+    };
+    append(&gated, request, sudo.clone()).await;
+    gated.until("ApprovalAwaited", 1).await;
+    let answers = stored(&gated).await.iter().find(|event| event.event_type == "ApprovalAwaited").unwrap().revision;
+    sleep(Duration::from_secs(60)).await;
+    let since = rig.clock.wall();
+
+    // It is running, although it has no event in the period.
+    let (rows, _) = changes(&rig, since).await;
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| &row["id"])), [&gated.update.to_string()]);
+
+    let granted =
+        ApprovalGranted { answers, check: None, node: None, until: None, by: cto(), why: Some("fine".into()) };
+    append(&gated, granted, ada()).await;
+    gated.until_end(LIMIT).await;
+    append(&booked, CancelRequested { by: Some("ada".into()), why: None, superseded_by: None }, sudo).await;
+    sleep(Duration::from_secs(60)).await;
+
+    let (rows, result) = changes(&rig, since).await;
+    assert_eq!(result.unwrap(), Exit::Completed);
+    let row = |rig: &Rig| rows.iter().find(|row| row["id"] == rig.update.to_string()).unwrap();
+    let columns = ["operation", "nodes", "requester", "reason", "approvers", "result", "cancelled_by"];
+    assert_eq!(
+        columns.map(|column| row(&gated)[column].as_str()),
+        [
+            "resize to m6i.xlarge",
+            "esdb-4: m6i.large to m6i.xlarge (updated); esdb-2: m6i.large to m6i.xlarge (updated)",
+            "ada (sudo as root, on laptop)",
+            "'=SUM(A1), \"more\"\nmemory·",
+            "cto, as stated by ada (login ops, on laptop): fine",
+            "completed",
+            ""
+        ]
+    );
+    let times = ["requested", "started", "ended"].map(|column| row(&gated)[column].parse::<Timestamp>().unwrap());
+    assert!(times.is_sorted() && times[0] < since && since < times[2], "{times:?}");
+    assert_eq!(["started", "cancelled_by"].map(|column| &row(&booked)[column]), ["", "ada (sudo as root, on laptop)"]);
+    assert_eq!(rows.len(), 2);
 }

@@ -2,7 +2,7 @@
 
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::steer::follow_up;
-use esdb_rollout::cli::{ByAndWhy, CliCommand, ClusterPolls, CommandLine, start};
+use esdb_rollout::cli::{ByAndWhy, CliCommand, Client, CommandLine, start};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout::exit::Exit;
@@ -16,7 +16,7 @@ pub fn parse(line: &[&str]) -> Result<CliCommand, clap::Error> {
 pub async fn start(options: &[&str], config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let CliCommand::Start(args) = parse(&[&["start"], options].concat()).unwrap() else { unreachable!() };
     let connect = async |_| Err("no access to EC2".to_owned());
-    start::execute(args, connect, None, log, &ClusterPolls { config, clients: None, clock }).await
+    start::execute(args, connect, Client::new(config, log, clock)).await
 }
 
 pub async fn instruct(
@@ -25,8 +25,7 @@ pub async fn instruct(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    follow_up::execute(instruction, clusters, log, &ClusterPolls { config: &Config::default(), clients: None, clock })
-        .await
+    follow_up::execute(instruction, clusters, Client::new(&Config::default(), log, clock)).await
 }
 
 /// The update and the requester of `retry` or `rollback`.

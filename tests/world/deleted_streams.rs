@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use esdb_rollout::cli::list::{self, ListArgs};
 use esdb_rollout::cli::status::{self, StatusArgs, StatusOutput};
-use esdb_rollout::cli::{Output, capture_output};
+use esdb_rollout::cli::{Client, capture_output};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::UpdateId;
 use esdb_rollout::event::{CancelRequested, UpdateRequested};
@@ -33,11 +33,11 @@ async fn exits(rig: &Rig) -> [Result<Exit, String>; 2] {
     capture_output();
     let log = &*rig.log;
     let clock = &*rig.clock;
-    let listed = ListArgs { cluster: None, limit: 20, output: Output::Table };
+    let listed = ListArgs::default();
     let shown = StatusArgs { id: None, cluster: None, output: StatusOutput::Table, exit_code: true };
 
-    let list_exit = list::execute(listed, &config(), None, log, clock).await;
-    let status_exit = status::execute(shown, &config(), None, log, clock).await;
+    let list_exit = list::execute(listed, Client::new(&config(), log, clock)).await;
+    let status_exit = status::execute(shown, Client::new(&config(), log, clock)).await;
     [list_exit, status_exit].map(|exit| exit.map_err(|failure| failure.to_string()))
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout::cli::Client;
 use esdb_rollout::cli::heard::observe;
 use esdb_rollout::codec::encode_command;
 use esdb_rollout::config::Config;
@@ -113,7 +114,7 @@ async fn an_event_store_whose_leader_times_out_is_not_called_leaderless() {
     rig.append(request("m6i.xlarge").into(), 1).await;
     let rig = far(&rig, 100, rig.world.with(|w| w.leader()));
 
-    let read = observe(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
+    let read = observe(rig.update, Client::new(&Config::default(), &*rig.log, &*rig.clock)).await.unwrap();
     let error = read.require_leader().unwrap_err().to_string();
     assert!(error.contains("no response"), "{error}");
     assert!(!error.contains("no leader"), "{error}");

@@ -374,7 +374,7 @@ fn variables(source: &str) -> BTreeSet<String> {
 
 #[test]
 fn documented_variables_match_the_source() {
-    let sources = ["src/cli", "src/config.rs", "src/main.rs", "src/serve"].map(sources).concat();
+    let sources = ["src/app/origin.rs", "src/cli", "src/config.rs", "src/main.rs", "src/serve"].map(sources).concat();
     let read: BTreeSet<String> = sources.iter().flat_map(|source| variables(source)).collect();
 
     let rows = table(CONFIGURATION, VARIABLES);

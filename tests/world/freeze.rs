@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout::cli::freeze::{FreezeArgs, ThawArgs, freeze, thaw};
-use esdb_rollout::cli::{ByAndWhy, capture_output};
+use esdb_rollout::cli::{ByAndWhy, Client, capture_output};
 use esdb_rollout::config::Config;
 use esdb_rollout::event::{Event, RollbackRequested};
 use esdb_rollout::exit::Exit;
@@ -31,7 +31,7 @@ fn ann(why: &str) -> ByAndWhy {
 async fn freeze_until(rig: &Rig, until: &str) -> Result<Exit, String> {
     capture_output();
     let args = FreezeArgs { cluster: None, until: until.parse().unwrap(), asked: ann("sales") };
-    freeze(args, &config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string())
+    freeze(args, Client::new(&config(), &*rig.log, &*rig.clock)).await.map_err(|e| e.to_string())
 }
 
 /// The details of the delays that a freeze caused.
@@ -114,7 +114,7 @@ async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
     assert!(held.told(&prod, now).contains("cannot decode the last event"), "{}", held.told(&prod, now));
 
     let args = ThawArgs { cluster: Some("PROD".into()), asked: ann("typed by hand") };
-    thaw(args, &config(), &*rig.log, &*rig.clock).await.unwrap();
+    thaw(args, Client::new(&config(), &*rig.log, &*rig.clock)).await.unwrap();
     assert_eq!(frozen(&*rig.log, &prod, now).await.unwrap(), None);
 
     rig.run_to_end(request(TARGET), LIMIT).await.assert_completed();
@@ -136,10 +136,12 @@ async fn refusal(rig: &Rig, config: &Config) -> Option<String> {
     let log = &*rig.log;
     let clock = &*rig.clock;
     let until = "2026-02-01T00:00:00Z".parse().unwrap();
-    let result = freeze(FreezeArgs { cluster: Some("prod".into()), until, asked: ann("x") }, config, log, clock).await;
+    let result =
+        freeze(FreezeArgs { cluster: Some("prod".into()), until, asked: ann("x") }, Client::new(config, log, clock))
+            .await;
     assert_eq!(frozen(log, &"prod".into(), clock.wall()).await.unwrap().is_some(), result.is_ok());
 
-    thaw(ThawArgs { cluster: Some("prod".into()), asked: ann("x") }, config, log, clock).await.unwrap();
+    thaw(ThawArgs { cluster: Some("prod".into()), asked: ann("x") }, Client::new(config, log, clock)).await.unwrap();
     result.err().map(|failure| failure.to_string())
 }
 

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use esdb_rollout::AuditTrail;
 use esdb_rollout::cli::list::{self, ListArgs};
 use esdb_rollout::cli::status::{self, StatusArgs, StatusOutput};
-use esdb_rollout::cli::{CliCommand, ClusterPolls, Output, capture_output, start};
+use esdb_rollout::cli::{CliCommand, Client, capture_output, start};
 use esdb_rollout::codec::access::event_after;
 use esdb_rollout::codec::encode_command;
 use esdb_rollout::config::Config;
@@ -94,19 +94,19 @@ async fn reads(rig: &Rig, date: &str) -> [usize; 3] {
     let config = Config::default();
 
     let args = StatusArgs { id: None, cluster: Some("prod".into()), output: StatusOutput::Table, exit_code: false };
-    status::execute(args, &config, None, &*rig.log, &*rig.clock).await.unwrap();
+    status::execute(args, Client::new(&config, &*rig.log, &*rig.clock)).await.unwrap();
     let of_status = counted.take();
 
-    let args = ListArgs { cluster: Some("prod".into()), limit: 20, output: Output::Table };
-    list::execute(args, &config, None, &*rig.log, &*rig.clock).await.unwrap();
+    let args = ListArgs { cluster: Some("prod".into()), ..ListArgs::default() };
+    list::execute(args, Client::new(&config, &*rig.log, &*rig.clock)).await.unwrap();
     let of_list = counted.take();
 
     let not_before = format!("--not-before={date}T00:00:00Z");
     let line = ["start", "--cluster=prod", "--target-type=m6i.2xlarge", &not_before];
     let CliCommand::Start(args) = crate::commands::parse(&line).unwrap() else { unreachable!() };
     let connect = async |name| Ok((rig.worker(0).clusters[&name].clone(), rig.clock.clone()));
-    let polls = ClusterPolls { config: &config, clients: None, clock: &*rig.clock };
-    start::execute(args, connect, None, &*rig.log, &polls).await.unwrap();
+    let client = Client::new(&config, &*rig.log, &*rig.clock);
+    start::execute(args, connect, client).await.unwrap();
     [of_status, of_list, counted.take()]
 }
 

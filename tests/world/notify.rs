@@ -542,7 +542,10 @@ async fn a_due_reboot_event_stays_visible_until_the_advised_reboot_clears_it() {
     };
     let [due] = &poll_events().await[..] else { panic!("the event is not listed") };
     assert!(due.what(rig.clock.wall()).contains("at any moment"), "{due:?}");
-    assert_eq!(due.command(&cluster), "esdb-rollout start --cluster prod --strategy Ec2InstanceReboot --nodes esdb-2");
+    assert_eq!(
+        due.command(&cluster).to_string(),
+        "esdb-rollout start --cluster prod --strategy Ec2InstanceReboot --nodes esdb-2"
+    );
 
     rig.fleet.reboot(&due.instance).await.unwrap();
     assert_eq!(poll_events().await, []);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use esdb_rollout::cli::{CliCommand, ClusterPolls, capture_output, start};
+use esdb_rollout::cli::{CliCommand, Client, capture_output, start};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::UpdateId;
 use esdb_rollout::event::{Severity, UpdateRequested};
@@ -38,8 +38,8 @@ pub async fn start(rig: &Rig, options: &str) -> Result<(), String> {
     let config = Config::parse("x.toml".as_ref(), "[clusters.prod]\ntls = false\nseeds = ['10.0.1.1:2113']").unwrap();
 
     let connect = async |name| Ok((rig.worker(0).clusters[&name].clone(), rig.clock.clone()));
-    let polls = ClusterPolls { config: &config, clients: None, clock: &*rig.clock };
-    match start::execute(args, connect, None, &*rig.log, &polls).await {
+    let client = Client::new(&config, &*rig.log, &*rig.clock);
+    match start::execute(args, connect, client).await {
         Ok(_) => Ok(()),
         Err(failure) => {
             assert_eq!(failure.exit(), Exit::Refused, "{failure}");

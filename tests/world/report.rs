@@ -214,9 +214,9 @@ fn the_report_lists_every_event() {
         let history = history(&events);
         assert_eq!(rows.len(), history.recorded().len(), "{name}");
 
-        for (row, line) in
-            rows.iter().zip(history.recorded().iter().map(|recorded| Line::with_origin(recorded, &history)))
-        {
+        for (row, line) in rows.iter().zip(
+            history.recorded().iter().map(|recorded| Line::with_origin(recorded, &history, &jiff::tz::TimeZone::UTC)),
+        ) {
             let at = line.at.strftime("%H:%M:%S");
             let node = line.node.map(|node| node.0).unwrap_or_default();
             assert!(row.starts_with(&format!("{at}|{}|", line.revision)), "{row}");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use esdb_rollout::cli::failure::Failure;
-use esdb_rollout::cli::{CliCommand, Selection, ShortId, TypedId, UpdateArgs, capture_output, init};
+use esdb_rollout::cli::{CliCommand, Client, Selection, ShortId, TypedId, UpdateArgs, capture_output, init};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout::event::{PauseRequested, UpdateRequested};
@@ -69,7 +69,8 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     // The id can be omitted while only one update runs, and abbreviated while the prefix is unique.
     let find = async |prefix: Option<String>| {
         let named = UpdateArgs { id: prefix.map(TypedId::Prefix), cluster: None };
-        let selection = Selection::new(named, &config(), &*rig.log, &*rig.clock).await.unwrap();
+        let config = config();
+        let selection = Selection::new(named, Client::new(&config, &*rig.log, &*rig.clock)).await.unwrap();
         selection.update_to_control(ShortId::TheOnly).await.map_err(|e| e.to_string())
     };
     assert_eq!(find(None).await, Ok(rig.update));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::commands::{FollowUpOf, retry, rollback, rollback_when};
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::freeze::{FreezeArgs, freeze};
-use esdb_rollout::cli::{ByAndWhy, capture_output};
+use esdb_rollout::cli::{ByAndWhy, Client, capture_output};
 use esdb_rollout::codec::{encode_admission, encode_facts};
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
@@ -293,7 +293,7 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     rig.until_end(LIMIT).await;
 
     let args = FreezeArgs { cluster: None, until: "2026-02-01T00:00:00Z".parse().unwrap(), asked: ByAndWhy::default() };
-    freeze(args, &config(), &*rig.log, &*rig.clock).await.unwrap();
+    freeze(args, Client::new(&config(), &*rig.log, &*rig.clock)).await.unwrap();
     spec["rollbackOf"] = json!(rig.update);
 
     rollback(same_update(&rig), &*rig.log, &*rig.clock).await.unwrap();

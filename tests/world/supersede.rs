@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use esdb_rollout::cli::Client;
 use esdb_rollout::cli::heard::observe;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
@@ -101,7 +102,7 @@ async fn admissions(rig: &Rig) -> Vec<(char, UpdateId)> {
 
 /// The wait reason that `status` shows for the update.
 async fn waiting(rig: &Rig) -> Option<Why> {
-    observe(&*rig.log, &*rig.clock, &Default::default(), rig.update).await.unwrap().reader.heard.held_back
+    observe(rig.update, Client::new(&Default::default(), &*rig.log, &*rig.clock)).await.unwrap().reader.heard.held_back
 }
 
 async fn until_superseded(rig: &Rig, new: UpdateId) {

@@ -7,11 +7,10 @@ use serde::{Deserialize, Serialize};
 pub use crate::codec::{CLUSTER_FROZEN, CLUSTER_THAWED};
 use crate::codec::{free_text, read_origin};
 use crate::domain::ids::{ClusterName, Revision};
-use crate::event::window::date;
 use crate::ports::{EventLog, ReadError};
 use crate::streams::freeze_stream;
 use crate::views::attribution::Attribution;
-use crate::views::quoted;
+use crate::views::{Suggestion, Text, text};
 
 /// A change freeze: no further node of the cluster is selected until it ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,16 +48,22 @@ impl Freeze {
     }
 
     /// Describes the freeze for operators, with the command that ends it.
-    pub fn told(&self, cluster: &ClusterName, now: Timestamp) -> String {
+    pub fn told(&self, cluster: &ClusterName, now: Timestamp) -> Text {
         self.told_in(TimeZone::UTC, cluster, now)
     }
 
-    pub fn told_in(&self, zone: TimeZone, cluster: &ClusterName, now: Timestamp) -> String {
+    pub fn told_in(&self, zone: TimeZone, cluster: &ClusterName, now: Timestamp) -> Text {
         let who = self.attribution.as_deref().or(self.by.as_deref()).unwrap_or("an unknown user");
-        let until = date(&self.until.to_zoned_datetime(zone), now);
+        let until = Text::date(&self.until.to_zoned_datetime(zone), now);
         let why = self.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        let name = quoted(cluster.as_str());
-        format!("{who} froze {cluster} until {until}{why}; to end the freeze: `esdb-rollout thaw --cluster {name}`")
+        let thaw = Suggestion::Thaw(cluster.clone());
+        text!(
+            "{} froze {cluster} until {}{}; to end the freeze: `{}`",
+            Text::quoted(who),
+            until,
+            Text::quoted(&why),
+            thaw
+        )
     }
 }
 

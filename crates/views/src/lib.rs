@@ -12,7 +12,7 @@
 //! | `summary/` | how far an update is: `Progress` |
 //! | `observed/` | facts from a poll of the cluster, and from other streams |
 //! | `recorded/` | facts from the update's stream, such as what it waits for |
-//! | `text/` | the vocabulary: lines and tables, codes, commands and shared wording |
+//! | `text/` | the vocabulary: texts and tables, suggested commands, their audience, and shared wording |
 //!
 //! Other crates import every module from this root.
 //!
@@ -37,9 +37,12 @@ pub use self::recorded::{
     current_node, drift, old_streams, operator_actions, origins, task_failure, unfinished, update_state, why,
 };
 pub use self::render::status::{frame, live};
-pub use self::render::{article, inventory, plan, timeline};
+pub use self::render::{article, change, inventory, plan, timeline};
 pub use self::summary::{node_condition, progress, worker_gaps};
-pub use self::text::{attribution, columns, gate, operation, plain, quoted, screen, short_seconds};
+pub use self::text::audience::{Audience, Reader};
+pub use self::text::line::{Kind, Text, TextBuilder, Tone};
+pub use self::text::suggestion::Suggestion;
+pub use self::text::{attribution, gate, operation, plain, quoted, screen, short_seconds};
 
 pub mod status {
     pub use crate::advice::cluster::Status;

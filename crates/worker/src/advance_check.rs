@@ -12,7 +12,7 @@ use crate::store::calendar::Calendar;
 use crate::store::tracked::Tracked;
 use crate::update::admission::{Cause, overwrite_code};
 use crate::update::booking::{Booking, Outlook};
-use crate::views::quoted;
+use crate::views::{Suggestion, quoted};
 use crate::{Commands, Worker, neighbours, resolve_spec};
 
 /// The causes that would prevent the start of a booking. `None` while another update has a node out of service, because
@@ -49,7 +49,8 @@ pub async fn check_in_advance(
     let mut causes = spec.validate(request, &handle.policy.allowed_types);
     causes.extend(preview.assessment.refusals());
     for cause in causes.iter_mut().filter(|cause| cause.code == overwrite_code(request).as_str()) {
-        cause.remedy = format!("to keep it, book it again: `{}`", booking.renewal(update, now));
+        cause.remedy =
+            format!("to keep it, book it again: `{}`", Suggestion::book_instead(update, &booking.again(now)));
     }
     if let Some(Outlook::Waits(Cause::Freeze(until))) = calendar.outlook(update)
         && booking.is_missed(*until)

@@ -178,6 +178,9 @@ pub trait Commands: Send + Sync {
         true
     }
 
+    /// Records that the user has consented to the first write to a cluster.
+    fn allow_writes_to(&self, _cluster: &ClusterName) {}
+
     /// The name of the machine that the worker runs on. `None` means that only the worker's name identifies it.
     fn machine(&self) -> Option<String> {
         None

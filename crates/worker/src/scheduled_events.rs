@@ -16,7 +16,7 @@ use crate::domain::words::comma_list;
 use crate::event::window::date;
 use crate::ports::{AppendError, EventLog, Expected, ReadError, StoredEvent};
 use crate::store::streams::aws_events_stream;
-use crate::views::quoted;
+use crate::views::{Suggestion, quoted};
 
 /// The event type of [`AwsEventsSeen`].
 const SEEN: &str = "AwsEventsSeen";
@@ -60,12 +60,12 @@ impl AwsEvent {
 
     /// The command that pre-empts the event. For a scheduled reboot, the command reboots the node, so the instance
     /// keeps its capacity. For any other event, the command restarts the instance, which moves it to another host.
-    pub fn command(&self, cluster: &ClusterName) -> String {
+    pub fn command(&self, cluster: &ClusterName) -> Suggestion {
         let cluster = quoted(cluster.as_str());
         let node = quoted(&comma_list([self.node.as_str()]));
         let is_reboot = matches!(self.code.as_str(), "instance-reboot" | "system-reboot");
         let strategy = if is_reboot { "Ec2InstanceReboot" } else { "Ec2InstanceRestart" };
-        format!("esdb-rollout start --cluster {cluster} --strategy {strategy} --nodes {node}")
+        Suggestion::Arguments(format!("start --cluster {cluster} --strategy {strategy} --nodes {node}"))
     }
 }
 

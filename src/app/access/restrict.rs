@@ -28,6 +28,7 @@ use crate::store::streams::{self, aws_events_stream, freeze_stream, probe_stream
 use crate::store::tracked::Tracked;
 use crate::store::waiting::requests_in_log;
 use crate::store::{index, lock_test, offer};
+use crate::views::{Text, text};
 use crate::worker::WRITES_PREFIX;
 
 /// The users that every event store has, as an admin and in `$ops`.
@@ -238,7 +239,7 @@ impl<'a> Restricting<'a> {
     async fn lock(&self, streams: Vec<StreamName>) -> Result<(), Failure> {
         match lock_all(self.log, streams, NarrowLock::Widen).await {
             Err(error @ AppendError::Denied { .. }) => {
-                Err(Failure::other(error).with_remedy(format!("let an admin run {ADMINS_INIT}")))
+                Err(Failure::other(error).with_remedy(text!("let an admin run {}", Text::stored(ADMINS_INIT))))
             }
             result => Ok(result?),
         }

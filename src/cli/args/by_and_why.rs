@@ -9,11 +9,16 @@ use crate::codec::free_text;
 #[derive(Args, Clone, Debug, Default)]
 pub struct ByAndWhy {
     /// Name to record as the requester, next to your own
-    #[arg(long, value_name = "WHO", env = "USER", hide_env_values = true, value_parser = shortened())]
+    #[arg(long, value_name = "WHO", env = name_variable(), hide_env_values = true, value_parser = shortened())]
     pub by: Option<String>,
     /// Reason to record in the update's history
     #[arg(long, value_name = "TEXT", value_parser = shortened())]
     pub why: Option<String>,
+}
+
+/// Under `sudo`, `USER` is the same for everybody.
+fn name_variable() -> &'static str {
+    if std::env::var_os("SUDO_USER").is_some_and(|name| !name.is_empty()) { "SUDO_USER" } else { "USER" }
 }
 
 /// Stores no more than every reader keeps.

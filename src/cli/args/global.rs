@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
 
-use crate::app::failure::Failure;
+use crate::cli::output::advice::without_login;
 use crate::cli::output::print::note;
-use crate::cli::output::status::expect_offers;
-use crate::cli::output::terminal;
-use crate::config::{Config, Overrides, text};
+use crate::config::{Overrides, text};
+use crate::views::quoted;
 
 /// The heading of the global options in `--help`.
 const GLOBAL_HEADING: &str = "Global options";
@@ -33,12 +33,33 @@ impl std::fmt::Debug for Global {
     }
 }
 
-/// Loads the configuration from the file and overrides that the options and the environment specify.
-pub(crate) fn configuration(global: &Global) -> Result<Config, Failure> {
-    let config = Config::load(&overrides(global))?;
-    terminal::abbreviate_ids(!config.clusters.is_empty());
-    expect_offers(!config.standing_worker);
-    Ok(config)
+/// What the output depends on, whichever subcommand has it.
+#[derive(Debug, Default)]
+pub(crate) struct Typed {
+    /// `--config` and `--store`, which suggested commands repeat. Those from the environment still apply, so they are
+    /// left out.
+    pub options: String,
+    pub is_output_data: bool,
+}
+
+impl Typed {
+    pub fn of(mut matches: &ArgMatches) -> Self {
+        // `setup` writes its event store into the configuration.
+        let repeated: &[&str] =
+            if matches.subcommand_name() == Some("setup") { &["config"] } else { &["config", "store"] };
+        while let Some((_, inner)) = matches.subcommand() {
+            matches = inner;
+        }
+        let value = |id: &str| Some(matches.try_get_raw(id).ok()??.next()?.to_string_lossy());
+
+        let mut options = String::new();
+        for id in repeated.iter().filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine)) {
+            let value = value(id).unwrap_or_default();
+            let value = if *id == "store" { without_login(&value) } else { value.into_owned() };
+            options += &format!("--{id} {} ", quoted(&value));
+        }
+        Self { options, is_output_data: value("output").is_some_and(|format| !format.eq_ignore_ascii_case("table")) }
+    }
 }
 
 /// Collects the options and environment variables that select or override the configuration file.

@@ -246,7 +246,7 @@ impl OperationArgs {
         submission.request.supersedes = superseded.or(submission.request.supersedes);
 
         let held_capacity = submission.request.spec.hold_capacity;
-        let spec = self.spec(args.strategy.as_ref(), submission.request.spec).map_err(Failure::usage)?;
+        let spec = self.spec(args.strategy.as_ref(), submission.request.spec).map_err(Failure::invalid)?;
         if held_capacity && !spec.hold_capacity {
             note(&format!(
                 "the document requests a capacity reservation, but {} does not stop instances, so none is made",

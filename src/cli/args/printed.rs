@@ -1,17 +1,26 @@
-//! Checks that a printed `apply` is parsed into the request that it was printed from.
+//! Checks that every suggested command is parsed, and that a printed `apply` gives the request that it was printed from.
 
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use jiff::Timestamp;
 use proptest::collection::{btree_map, vec};
 use proptest::option::of;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
+use regex_lite::Regex;
 use serde_json::{Value, json};
 
 use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::codec::ParsedRequest;
 use crate::config::Config;
+use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::event::{Spec, UpdateRequested};
+use crate::views::{Audience, Reader, Suggestion};
+
+const UPDATE: UpdateId = UpdateId(uuid::Uuid::from_u128(0x6f1c_2a34_5b6c_4d7e_8f90_a1b2_c3d4_e5f6));
 
 /// Names and values that need quoting.
 fn text() -> impl Strategy<Value = String> {
@@ -71,12 +80,14 @@ prop_compose! {
 }
 
 /// Parses a command line as a shell passes it on.
-fn parse(command: &str) -> UpdateRequested {
+fn read(command: &str) -> CliCommand {
     let shell = std::process::Command::new("sh").args(["-c", &format!(r"printf '%s\0' {command}")]).output().unwrap();
     let words = String::from_utf8(shell.stdout).unwrap();
-    let words = Vec::from_iter(words.split_terminator('\0'));
-    let (request, operation) = match CommandLine::read_from(words).unwrap_or_else(|e| panic!("{command}\n{e}")).command
-    {
+    CommandLine::read_from(words.split_terminator('\0')).unwrap_or_else(|e| panic!("{command}\n{e}")).command
+}
+
+fn parse(command: &str) -> UpdateRequested {
+    let (request, operation) = match read(command) {
         CliCommand::Apply(args) => (args.request, args.operation),
         CliCommand::Start(args) => (args.request, args.operation),
         other => panic!("{other:?}"),
@@ -125,4 +136,74 @@ fn an_argument_has_one_value() {
         |second| CommandLine::read_from(["x", "start", "--run", "set", "--argument", "a=1", "--argument", second]);
     assert!(read("a=2").unwrap_err().to_string().contains("--argument a has two different values"));
     assert!(read("a=1").is_ok() && read("b=2").is_ok());
+}
+
+/// One command of each kind. A new kind does not compile until it is here.
+fn suggestions() -> Vec<Suggestion> {
+    use Suggestion::*;
+    let cluster = || ClusterName::from("-o'neil; x");
+    let request = UpdateRequested { not_before: Some(Timestamp::MAX), ..esdb_rollout_rig::request("m6i.xlarge") };
+    let of_an_update = [Status, Watch, History, Report, Pause, Resume, Cancel, Retry, Rollback, Continue, Run, Move];
+
+    let mut all = Vec::from_iter(of_an_update.map(|of| of(UPDATE)));
+    all.extend([StatusOf, Recover, Thaw].map(|of| of(cluster())));
+    all.extend([None, Some(Timestamp::MAX)].map(|until| Freeze(cluster(), until)));
+    all.extend([false, true].map(|is_requested| Approve { update: UPDATE, answers: Revision(9), is_requested }));
+    all.extend([Suggestion::apply(&request, ""), Suggestion::book_instead(UPDATE, &request)]);
+    for suggestion in &all {
+        match suggestion {
+            Status(_) | Watch(_) | History(_) | Report(_) | Pause(_) | Resume(_) | Cancel(_) | Retry(_) => {}
+            Rollback(_) | Continue(_) | Run(_) | Move(_) | StatusOf(_) | Recover(_) | Thaw(_) | Freeze(..) => {}
+            Approve { .. } | Both(..) => {}
+            // `literals` finds these.
+            Bare(_) | Arguments(_) | Shell(_) => {}
+        }
+    }
+    all
+}
+
+/// The commands that the source spells out: the literal arguments of a suggestion, and those in stored prose or a log.
+fn literals() -> BTreeSet<String> {
+    let pattern = r#"(?:Suggestion::Bare\("|Suggestion::Arguments\(format!\(\s*"|`esdb-rollout )([a-z][^`"]*)"#;
+    let literal = Regex::new(pattern).unwrap();
+    let continuation = Regex::new(r"\\\n\s*").unwrap();
+    let id = Regex::new(r"\{(id|update|old|active|superseding|undone|other)?\}").unwrap();
+    let name = Regex::new(r"\{\w+\}").unwrap();
+
+    let mut commands = BTreeSet::new();
+    let mut paths = vec![PathBuf::from("src")];
+    paths.extend(["core", "esdb", "store", "views", "worker"].map(|name| format!("crates/{name}/src").into()));
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.extension().is_some_and(|extension| extension == "rs")
+            && !["tests", "printed.rs"].iter().any(|name| path.to_string_lossy().contains(name))
+        {
+            let source = std::fs::read_to_string(&path).unwrap();
+            let source = continuation.replace_all(source.split("#[cfg(test)]\nmod tests {").next().unwrap(), "");
+            for found in literal.captures_iter(&source) {
+                let command = id.replace_all(&found[1], UPDATE.to_string()).replace("{strategy}", "restart");
+                commands.insert(format!("esdb-rollout {}", name.replace_all(&command, "name")));
+            }
+        }
+    }
+    commands
+}
+
+#[test]
+fn every_suggested_command_is_parsed() {
+    let mut commands = literals();
+    // Two comments only name a subcommand, without its values.
+    commands.retain(|command| !["esdb-rollout setup", "esdb-rollout start --from"].contains(&command.as_str()));
+    assert!(commands.len() > 20, "{commands:?}");
+    for reader in [Reader::Program, Reader::Script, Reader::Keyboard, Reader::KeyboardWithOffers] {
+        let options = "--config a.toml --store esdb://a:2113 ".to_owned();
+        for audience in [Audience::of(reader), Audience { options, has_short_ids: true, ..Audience::of(reader) }] {
+            commands.extend(suggestions().iter().map(|suggestion| suggestion.line(&audience)));
+        }
+    }
+
+    for command in commands.iter().flat_map(|commands| commands.split(" && ")) {
+        read(&command.replace(" TIME", " '2999-01-01 00:00 UTC'").replace(" TYPE", " m6i.large"));
+    }
 }

@@ -24,6 +24,7 @@ use crate::esdb::file;
 use crate::event::window::{check, with_short_names};
 use crate::event::{Gate, OnFailure, OnSilentNode, Operation, UpdateRequested, Window};
 use crate::plan::waiver_refusal;
+use crate::views::Text;
 
 /// The description of `--from` in the help of `start` and `plan`.
 pub fn from_help() -> String {
@@ -206,7 +207,7 @@ impl RequestArgs {
             None => with_document(self, self.from.as_deref().map(read_document).transpose()?, config)?,
         };
         match submission.waivers.iter().find_map(waiver_refusal) {
-            Some(reason) => Err(Failure::refused(reason).during("nothing was started")),
+            Some(reason) => Err(Failure::refused(Text::stored(&reason.to_string())).during("nothing was started")),
             None => Ok(submission),
         }
     }

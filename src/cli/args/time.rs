@@ -4,6 +4,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::ports::{Clock, SystemClock};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 /// Parses a duration such as `90`, `90s`, `15m`, `1h30m` or `2d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
@@ -108,6 +110,20 @@ fn invalid_moment(cause: &str) -> String {
 fn is_impossible_date(text: &str) -> bool {
     let Some(date) = text.get(..10) else { return false };
     shape(date) == "0000-00-00" && date.parse::<jiff::civil::Date>().is_err()
+}
+
+/// Parses `--since`.
+pub(crate) fn start_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let text = text.trim();
+    if let Some(span) = span(text) {
+        return now.checked_sub(span.abs()).map_err(|_| "that duration is too long".to_owned());
+    }
+    if let Ok(date) = jiff::civil::Date::strptime("%F", text)
+        && let Ok(midnight) = date.to_zoned_datetime(TimeZone::UTC)
+    {
+        return Ok(midnight.timestamp());
+    }
+    moment(text).map_err(|error| format!("{error}; or a date, or a duration such as 12h or 30d"))
 }
 
 #[cfg(test)]

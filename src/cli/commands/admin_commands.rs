@@ -12,10 +12,11 @@ use crate::app::access::fixed_streams::refuse_if_hard_deleted;
 use crate::app::access::restrict::{Restricting, is_admin};
 use crate::app::failure::Failure;
 use crate::app::first_write::{candidates, to_store};
+use crate::cli::client::Client;
 use crate::cli::commands::init::{self, InitArgs};
 use crate::cli::output::advice::init_command;
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::output::print::note;
+use crate::cli::output::print::{note, warn};
 use crate::cli::queries::first_write::require_consent;
 use crate::cli::queries::permissions::{self, Access};
 use crate::cli::wire::Adapters;
@@ -25,6 +26,7 @@ use crate::esdb::EventStoreLog;
 use crate::exit::Exit;
 use crate::ports::Clock;
 use crate::ports::EventLog;
+use crate::ports::SystemClock;
 use crate::store::locks::restriction_if_readable;
 
 /// Options of `grant`.
@@ -89,7 +91,7 @@ pub(crate) async fn init(
         Err(failure) if failure.exit() == Exit::Other => {
             match permissions::access(config, permissions::store_user(config).as_deref(), &log).await {
                 Ok(Access::Denied(denial)) if denial.blocks_updates() => {
-                    Err(Failure::other(anyhow::anyhow!(denial.explain(config))).during("initialising the event store"))
+                    Err(Failure::new(Exit::Other, denial.explain(config)).during("initialising the event store"))
                 }
                 Ok(_) | Err(_) => Err(failure),
             }
@@ -183,10 +185,15 @@ async fn check_first_write(
     keyboard: Option<&Keyboard>,
 ) -> Result<(), Failure> {
     if !dry_run {
-        return require_consent(log, config, &Adapters, keyboard).await;
+        return require_consent(Client {
+            clients: Some(&Adapters),
+            keyboard,
+            ..Client::new(config, log, &SystemClock::start())
+        })
+        .await;
     }
     if let Some(write) = to_store(log, &candidates(config, &Adapters)).await? {
-        note(&format!("warning: {}", write.notice()));
+        warn(&write.notice());
     }
     Ok(())
 }

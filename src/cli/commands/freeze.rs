@@ -6,19 +6,18 @@ use clap::Args;
 use jiff::Timestamp;
 
 use crate::app::append::protect_if_new;
-use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
 use crate::app::freeze::{lift_freeze, replace_freeze, require_known_cluster};
 use crate::app::names::{cluster_or_only, configured_clusters};
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::time::{moment, span};
-use crate::cli::output::print::note;
+use crate::cli::client::Client;
+use crate::cli::output::print::{note, warn};
 use crate::cli::queries::freezes::warn_unreadable;
-use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog, SystemClock};
-use crate::views::{plain, quoted};
+use crate::ports::{Clock, SystemClock};
+use crate::views::{Suggestion, Text, text};
 use crate::worker::{Freeze, Thaw, frozen};
 
 /// Options of `freeze`.
@@ -74,42 +73,46 @@ fn end_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
 }
 
 /// Sets a change freeze on a cluster, replacing any active one.
-pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub async fn freeze(args: FreezeArgs, client: Client<'_>) -> Result<Exit, Failure> {
+    let Client { config, log, clock, .. } = client;
     let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
     if args.until <= clock.wall() {
         return Err(Failure::usage(format!("--until {} is in the past; specify a future time", args.until)));
     }
-    require_known_cluster(log, clock, config, &cluster, |warning| note(&plain(warning))).await?;
+    require_known_cluster(log, clock, config, &cluster, note).await?;
     protect_if_new(log, config, &cluster).await?;
 
     let freeze = Freeze::until(args.until, args.asked.by, args.asked.why);
     let shortened = replace_freeze(log, clock, &cluster, &freeze, |error| warn_unreadable(&cluster, error)).await?;
     if let Some(previous) = &shortened {
-        warn_of_shortening(&cluster, previous);
+        client.note(shortening(&cluster, previous));
     }
-    note(&plain(&freeze.told_in(clock.zone(), &cluster, clock.wall())));
-    booking_lines(&cluster, None, log, clock).await.iter().for_each(|line| note(line));
+    client.note(freeze.told(&cluster, clock.wall()));
+    client.note_bookings(&cluster, None).await;
     Ok(Exit::Completed)
 }
 
-fn warn_of_shortening(cluster: &ClusterName, previous: &Freeze) {
+fn shortening(cluster: &ClusterName, previous: &Freeze) -> Text {
     let Freeze { until, by, attribution, why } = previous;
     let by = attribution.as_ref().or(by.as_ref()).map(|by| format!(" by {by}")).unwrap_or_default();
     let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-    note(&plain(&format!(
-        "warning: this shortens the freeze set{by} until {until}{why}; to restore its end time: \
-         esdb-rollout freeze --cluster {} --until {until}",
-        quoted(cluster.as_str())
-    )));
+    Text::caution(text!(
+        "this shortens the freeze set{} until {}{}; to restore its end time: {}",
+        Text::quoted(&by),
+        Text::time(*until),
+        Text::quoted(&why),
+        Suggestion::Freeze(cluster.clone(), Some(*until))
+    ))
 }
 
 /// Ends a cluster's change freeze early.
-pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub async fn thaw(args: ThawArgs, client: Client<'_>) -> Result<Exit, Failure> {
+    let Client { config, log, clock, .. } = client;
     let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
     if frozen(log, &cluster, clock.wall()).await?.is_none() {
         note(&format!("{cluster} is not frozen"));
         if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
-            note(&plain(&format!("warning: it is not among the configured clusters: {}", configured_clusters(config))));
+            warn(&format!("it is not among the configured clusters: {}", configured_clusters(config)));
         }
         return Ok(Exit::Completed);
     }
@@ -117,7 +120,7 @@ pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &d
     let thaw = Thaw::new(args.asked.by, args.asked.why);
     lift_freeze(log, clock, &cluster, &thaw).await?;
     note(&format!("{cluster} is no longer frozen; its updates continue automatically"));
-    booking_lines(&cluster, None, log, clock).await.iter().for_each(|line| note(line));
+    client.note_bookings(&cluster, None).await;
     Ok(Exit::Completed)
 }
 

@@ -6,10 +6,10 @@ use crate::app::access::grant::{Change, changes};
 use crate::app::access::{Grantee, Need, check, describe};
 use crate::app::failure::Failure;
 use crate::cli::output::advice::{ADMITTED_GROUP, Denial, grant_command};
-use crate::cli::output::print::{note, print};
+use crate::cli::output::print::{PLAIN, note};
 use crate::config::Config;
 use crate::ports::EventLog;
-use crate::views::plain;
+use crate::views::{Text, plain, text};
 
 /// How often the result is tested, and at what interval. Nodes apply new policies asynchronously.
 const VERIFY_ATTEMPTS: u32 = 3;
@@ -35,7 +35,7 @@ impl Grant<'_> {
         let name = plain(self.user.name);
         let denied = self.denied(config).await?;
         if denied.as_ref().is_some_and(Vec::is_empty) {
-            return print(&format!("User {name} can already {ABILITIES}."));
+            return PLAIN.print(format!("User {name} can already {ABILITIES}."));
         }
 
         let all = changes(admin, config, &self.user, denied, self.supports_policies).await?;
@@ -52,7 +52,7 @@ impl Grant<'_> {
             }
             let verb = if self.dry_run { "Would add" } else { "Added" };
             for target in change.targets() {
-                print(&plain(&format!("{verb} user {name} to {target}.")))?;
+                PLAIN.print(text!("{verb} user {name} to {target}."))?;
             }
         }
         if self.dry_run && !changes.is_empty() {
@@ -61,7 +61,7 @@ impl Grant<'_> {
 
         self.verify(&withheld, config).await?;
         let when = if changes.is_empty() { "already" } else { "now" };
-        print(&format!("User {name} can {when} {ABILITIES}."))
+        PLAIN.print(format!("User {name} can {when} {ABILITIES}."))
     }
 
     async fn check_name(&self, admin: &dyn EventLog) -> Result<(), Failure> {
@@ -104,7 +104,7 @@ impl Grant<'_> {
     fn report_default_acl(&self, needs: Vec<Need>, config: &Config) -> Result<(), Failure> {
         let denial = Denial { user: self.user.name, needs, supports_policies: false, method: None };
         if !denial.blocks_updates() {
-            note(&format!("warning: {}", denial.explain(config)));
+            PLAIN.note(Text::caution(denial.explain(config)));
             return Ok(());
         }
 
@@ -131,7 +131,7 @@ impl Grant<'_> {
             let Some(mut denied) = self.denied(config).await? else {
                 note(
                     "The result follows from the event store's ACLs and policies. To test it, run \
-                     `esdb-rollout doctor` with this user's credentials.",
+                     `doctor` with this user's credentials.",
                 );
                 return Ok(());
             };

@@ -2,36 +2,35 @@
 
 use clap::Args;
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-use crate::app::audit_trail::{AuditRow, AuditTrail};
+use crate::app::audit_trail::AuditRow;
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
-use crate::app::unknown_cluster::unknown_cluster;
-use crate::cli::args::time::{moment, span};
+use crate::cli::args::time::start_time;
 use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
+use crate::cli::client::Client;
 use crate::cli::named::Selection;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{form, note, print, print_screen};
+use crate::cli::output::print::{print, print_json};
+use crate::cli::queries::period;
 use crate::codec::{decode, free_text, written_at};
-use crate::config::Config;
 use crate::domain::ids::Revision;
-use crate::domain::words::count;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog, StoredEvent, SystemClock};
+use crate::ports::{Clock, StoredEvent, SystemClock};
 use crate::store::reads::read_all;
 use crate::store::tracked::UpdateError;
 use crate::update::History;
-use crate::views::screen::{Form, Screen, Text};
-use crate::views::{plain, timeline};
+use crate::views::screen::Screen;
+use crate::views::{Audience, Text, text, timeline};
 
 /// Options of `history`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 --output json prints one event per line, as stored: {\"revision\", \"at\", \"type\", \"data\", \"metadata\"}.
 
---since lists a cluster's commands, workers, ends, freezes and thaws, in the event store's order and time. Its lines
+--since lists a cluster's commands, workers, ends, freezes and thaws, in the event store's order and time. The table
+adds each update's request. For one row for each update, use `list --since`. With --since, the JSON lines
 also have \"stream\" and \"storedAt\". For an update whose history is deleted, it prints the admission, with
 \"historyDeleted\": true. If a stream is unreadable, it lists the rest and exits with 1.
 
@@ -53,27 +52,14 @@ pub struct HistoryArgs {
     pub output: Output,
 }
 
-/// Parses `--since`.
-fn start_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
-    let text = text.trim();
-    if let Some(span) = span(text) {
-        return now.checked_sub(span.abs()).map_err(|_| "that duration is too long".to_owned());
-    }
-    if let Ok(date) = jiff::civil::Date::strptime("%F", text)
-        && let Ok(midnight) = date.to_zoned_datetime(TimeZone::UTC)
-    {
-        return Ok(midnight.timestamp());
-    }
-    moment(text).map_err(|error| format!("{error}; or a date, or a duration such as 12h or 30d"))
-}
-
 /// Prints every event of an update, or else the audit trail.
-pub async fn run(args: HistoryArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub async fn run(args: HistoryArgs, client: Client<'_>) -> Result<Exit, Failure> {
+    let Client { log, clock, .. } = client;
     if let Some(since) = args.since {
-        return Box::pin(print_audit_trail(&args, since, config, log, clock)).await;
+        return Box::pin(print_audit_trail(&args, since, client)).await;
     }
 
-    let id = Selection::new(args.update, config, log, clock).await?.update().await?;
+    let id = Selection::new(args.update, client).await?.update().await?;
     let events = read_all(log, &id.stream(), Revision(0))
         .await
         .map_err(|e| Failure::from(e).during(format!("reading update {id}")))?;
@@ -83,7 +69,7 @@ pub async fn run(args: HistoryArgs, config: &Config, log: &dyn EventLog, clock: 
     match args.output {
         Output::Table => {
             let history: History = events.iter().map(|event| decode(event, clock.now())).collect();
-            print_screen(&timeline::screen(&history, form(), &clock.zone()))?;
+            client.out.print(timeline::screen(&history, &client.out.audience))?;
         }
         Output::Json => {
             for event in &events {
@@ -94,62 +80,25 @@ pub async fn run(args: HistoryArgs, config: &Config, log: &dyn EventLog, clock: 
     Ok(Exit::Completed)
 }
 
-async fn print_audit_trail(
-    args: &HistoryArgs,
-    since: Timestamp,
-    config: &Config,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Exit, Failure> {
-    let cluster = cluster_or_only(args.update.cluster.as_deref(), config)?;
-    if let Some(message) = unknown_cluster(log, clock, config, &cluster).await? {
-        return Err(Failure::usage(message));
-    }
-
-    let AuditTrail { rows, unreadable } = AuditTrail::read(log, clock, &cluster, since, note).await?;
+async fn print_audit_trail(args: &HistoryArgs, since: Timestamp, client: Client<'_>) -> Result<Exit, Failure> {
+    let cluster = cluster_or_only(args.update.cluster.as_deref(), client.config)?;
+    let trail = period::read(&cluster, since, client).await?;
     if args.output == Output::Json {
-        rows.iter().try_for_each(|row| print(&audit_json(row).to_string()))?;
-    } else if !rows.is_empty() {
-        print_screen(&audit_screen(&rows, form(), &clock.zone()))?;
-    } else if unreadable.is_empty() {
-        note(&plain(&format!("nothing is recorded for {cluster} since {since:.0}")));
+        trail.rows.iter().filter(|row| !row.is_before_the_period).try_for_each(|row| print_json(&audit_json(row)))?;
+    } else if !trail.rows.is_empty() {
+        client.out.print(audit_screen(&trail.rows, &client.out.audience))?;
+    } else if trail.unreadable.is_empty() {
+        client.note(text!("nothing is recorded for {cluster} since {}", Text::time(since)));
     }
-
-    if unreadable.is_empty() {
-        return Ok(Exit::Completed);
-    }
-    for error in &unreadable {
-        note(&plain(&format!("warning: {error}")));
-    }
-    let streams = count(unreadable.len(), "stream");
-    Err(Failure::other(anyhow::anyhow!(
-        "the list is incomplete, because {streams} could not be read; if access was denied, repeat this as an admin"
-    )))
+    period::conclude(&[trail], client)
 }
 
-/// A terminal gets each date once.
-fn audit_screen(rows: &[AuditRow], form: Form, zone: &TimeZone) -> Screen {
-    let time =
-        |row: &AuditRow, format: &str| row.stored.created.to_zoned_datetime(zone.clone()).strftime(format).to_string();
-    let update = |row: &AuditRow| row.update.map(Text::id).unwrap_or_default();
-    let event_type = |row: &AuditRow| free_text(&row.stored.event_type);
-    if form == Form::Full {
-        let cells = |row: &AuditRow| {
-            let at = row.stored.created.strftime("%F %TZ").to_string();
-            vec![at.into(), update(row), Text::quoted(&event_type(row)), Text::quoted(&row.details)]
-        };
-        return Screen::of_table(&["TIME", "UPDATE", "TYPE", "DETAILS"], rows.iter().map(cells));
-    }
-
-    let mut screen = Screen::default();
-    for day in rows.chunk_by(|a, b| time(a, "%F %Z") == time(b, "%F %Z")) {
-        screen.push(time(&day[0], "%F %Z"));
-        let cells = |row| {
-            vec![time(row, "%T").into(), update(row), Text::quoted(&format!("{}: {}", event_type(row), row.details))]
-        };
-        screen.append(Screen::of_table(&["TIME", "UPDATE", "EVENT"], day.iter().map(cells)));
-    }
-    screen
+fn audit_screen(rows: &[AuditRow], audience: &Audience) -> Screen {
+    let cells = |row: &AuditRow| {
+        let event = format!("{}: {}", free_text(&row.stored.event_type), row.details);
+        (row.stored.created, vec![row.update.map(Text::from).unwrap_or_default(), Text::quoted(&event)])
+    };
+    timeline::dated_table(&["TIME", "UPDATE", "EVENT"], &Vec::from_iter(rows.iter().map(cells)), audience)
 }
 
 fn audit_json(row: &AuditRow) -> Value {

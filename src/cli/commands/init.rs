@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
-use crate::cli::output::print::{note, note_screen, print_screen};
+use crate::cli::output::print::{PLAIN, note, warn};
 use crate::domain::ids::{UPDATE_PREFIX, UpdateId};
 use crate::domain::words::count;
 use crate::exit::Exit;
@@ -69,12 +69,13 @@ pub async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
         (true, true) => "Would initialise the event store. Workers would process later requests.",
         (true, false) => "The event store is ready, and keeps its data. Workers process later requests.",
     };
-    print_screen(&Screen::of_lines([outcome]))?;
+    PLAIN.print(outcome)?;
 
     // The limit is part of an initialisation, and is worth a line only if it is added later.
-    let report_limit: Report = if is_new { |_| Ok(()) } else { print_screen };
+    let print: Report = |screen| PLAIN.print(screen.clone());
+    let report_limit = if is_new { |_: &Screen| Ok(()) } else { print };
     limit_checkpoint_stream(args.dry_run, report_limit, log).await?;
-    unprocessed.report(print_screen, clock)?;
+    unprocessed.report(print, clock)?;
     Ok(Exit::Completed)
 }
 
@@ -88,7 +89,7 @@ pub(crate) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<
     set_checkpoint(&unprocessed, log).await?;
     limit_checkpoint_stream(false, |_| Ok(()), log).await?;
     let report = |screen: &Screen| {
-        note_screen(screen);
+        PLAIN.note(screen.clone());
         Ok(())
     };
     unprocessed.report(report, clock)
@@ -123,9 +124,9 @@ async fn limit_checkpoint_stream(dry_run: bool, report: Report, log: &dyn EventL
         Ok(false) => Ok(()),
         // Updates do not depend on this limit.
         Err(AppendError::Denied { .. }) => {
-            note(&format!(
-                "warning: this user cannot set $maxCount on {stream}, so old checkpoints accumulate; an admin can run \
-                 `esdb-rollout init --credentials-file ADMIN.cred`"
+            warn(&format!(
+                "this user cannot set $maxCount on {stream}, so old checkpoints accumulate; an admin can repeat this \
+                 command with `--credentials-file ADMIN.cred`"
             ));
             Ok(())
         }
@@ -148,9 +149,7 @@ async fn unprocessed(look_back: usize, log: &dyn EventLog, clock: &dyn Clock) ->
     let (updates, searched) = match recent_updates(log, look_back).await {
         Ok(found) => found,
         Err(error) => {
-            note(&format!(
-                "cannot list unprocessed requests: {error}; resubmit any that you still want with `esdb-rollout start`"
-            ));
+            note(&format!("cannot list unprocessed requests: {error}; resubmit any that you still want with `start`"));
             return Unprocessed::default();
         }
     };
@@ -179,7 +178,7 @@ impl Unprocessed {
         note(&format!("Found {} in the last {searched}:", count(self.requests.len(), "unprocessed request")));
         let rows = self.requests.iter().map(|request| request_row(request, clock));
         report(&Screen::of_table(&["UNPROCESSED", "REQUESTED", "CLUSTER", "OPERATION", "BY"], rows))?;
-        note("These requests never run. Resubmit any that you still want with `esdb-rollout start`.");
+        note("These requests never run. Resubmit any that you still want with `start`.");
         Ok(())
     }
 }

@@ -1,8 +1,10 @@
 //! `list`: prints the updates of the configured clusters, newest first.
 
+mod since;
+
 use std::collections::BTreeMap;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 use futures::StreamExt;
 use jiff::Timestamp;
 
@@ -10,15 +12,13 @@ use crate::app::admissions::DELETED_MAX;
 use crate::app::bookings::{self, Forecast};
 use crate::app::failure::{Failure, skip_unreadable};
 use crate::app::names::cluster_named;
-use crate::app::poll::ClusterClients;
 use crate::app::rejected_requests::RejectedRequests;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::unassigned_requests;
+use crate::cli::args::time::start_time;
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::output::format::Output;
-use crate::cli::output::print::{form, note, print, print_screen};
-use crate::cli::output::status::as_typed;
-use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::output::print::note;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::scheduled_events;
 use crate::codec::Admissions;
@@ -28,24 +28,38 @@ use crate::domain::reason::EARLIER_DATA_LOSS;
 use crate::domain::words::count;
 use crate::event::window::date;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog, ReadError};
+use crate::ports::{Clock, EventLog, ReadError, SystemClock};
 use crate::store::admission::superseding_update;
 use crate::store::reads::read_recent_admissions;
-use crate::store::status::{Intervals, SEARCHED_FOR_A_RETRY, StatusReader, is_denied_in_time};
+use crate::store::status::{SEARCHED_FOR_A_RETRY, is_denied_in_time};
 use crate::store::tracked::{Tracked, concurrently, read_many};
 use crate::store::waiting::bookings_among;
 use crate::views::notice::{Notice, Severity};
 use crate::views::progress::Progress;
-use crate::views::screen::{Form, Screen, Text, ago};
+use crate::views::screen::{Screen, ago};
 use crate::views::trouble::UpdateStatus;
 use crate::views::update_state::UpdateState;
-use crate::views::{plain, short_seconds};
+use crate::views::{Text, plain, short_seconds, text};
 
 /// How many clusters are read at a time. Each also reads several of its updates at a time.
 const CONCURRENT_CLUSTERS: usize = 6;
 
+const DEFAULT_LIMIT: usize = 20;
+
+/// The output format of `list`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum ListOutput {
+    /// Human-readable text.
+    #[default]
+    Table,
+    /// JSON, one object per line.
+    Json,
+    /// One row for each update of --since.
+    Csv,
+}
+
 /// Options of `list`.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default)]
 #[command(after_help = "\
 A cluster's bookings come first, in the order of their start. Below the table are the updates that need attention, with
 the reason, the bookings that will be delayed or rejected, and active change freezes.
@@ -55,31 +69,37 @@ Use `status ID` for older ones.
 
 --output json prints one update per line, in the format of `status --output json`.
 
+--since lists every update that was requested, running or ended since then. With --output csv, each has one row: its
+times, nodes, requester, approvers, waivers and result. If a stream is unreadable, it lists the rest and exits with 1.
+
 Examples:
   esdb-rollout list
-  esdb-rollout list --cluster prod --limit 3 --output json")]
+  esdb-rollout list --cluster prod --limit 3 --output json
+  esdb-rollout list --since 30d --output csv > changes.csv")]
 pub struct ListArgs {
     /// Cluster to list [default: all configured clusters]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Maximum number of updates per cluster
-    #[arg(long, value_name = "N", default_value_t = 20)]
-    pub limit: usize,
+    /// Maximum number of updates per cluster [default: 20, or all with --since]
+    #[arg(long, value_name = "N")]
+    pub limit: Option<usize>,
+    /// List the updates since a date in UTC, a time as 'YYYY-MM-DD HH:MM UTC', or a duration ago such as 30d
+    #[arg(long, value_name = "TIME", required_if_eq("output", "csv"))]
+    #[arg(value_parser = |text: &str| start_time(text, SystemClock::start().wall()))]
+    pub since: Option<Timestamp>,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
-    pub output: Output,
+    pub output: ListOutput,
 }
 
 /// Prints the updates of the clusters, newest first.
-pub async fn execute(
-    args: ListArgs,
-    config: &Config,
-    clients: Option<&dyn ClusterClients>,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Exit, Failure> {
+pub async fn execute(args: ListArgs, client: Client<'_>) -> Result<Exit, Failure> {
+    let Client { config, log, clock, .. } = client;
     let clusters = selected_clusters(&args, config)?;
-    let limit = args.limit;
+    if let Some(since) = args.since {
+        return Box::pin(since::execute(&args, &clusters, since, client)).await;
+    }
+    let limit = args.limit.unwrap_or(DEFAULT_LIMIT);
 
     let total_limit = limit.saturating_mul(clusters.len());
     let mut requests = RejectedRequests::new(clusters.clone(), total_limit);
@@ -101,10 +121,10 @@ pub async fn execute(
         listed.is_cut |= part.is_cut;
     }
 
-    let mut accounts = listed.accounts(&ClusterPolls { config, clients, clock }, args.output, log).await;
+    let mut accounts = listed.accounts(client, args.output).await;
     for tracked in rejected {
         if accounts.iter().all(|known| known.progress.update != tracked.update) {
-            insert(StatusReader::default().status(&tracked, None, clock), &mut accounts);
+            insert(client.reader().status(&tracked, None, clock), &mut accounts);
         }
     }
 
@@ -116,42 +136,52 @@ pub async fn execute(
         }
     }
 
-    let has_no_updates = accounts.is_empty() && !listed.is_incomplete;
-    let unknown = match &clusters[..] {
-        [cluster] if has_no_updates => unknown_cluster(log, clock, config, cluster).await?,
-        _ => None,
-    };
-    if let Some(message) = &unknown {
-        note(message);
-    }
-
-    let freezes = ActiveFreezes::read(&clusters, log, clock).await;
-    match args.output {
-        Output::Json if accounts.is_empty() => note_each(freezes.lines(clock)),
-        Output::Json => {
-            for account in &accounts {
-                ignore_broken_pipe(print(&freezes.status_json(account)?))?;
-            }
-        }
-        Output::Table if has_no_updates => {
-            if unknown.is_none() {
-                note("no updates");
-            }
-            note_each(freezes.lines(clock));
-            note_each(scheduled_events(log, clock, &clusters).await);
-        }
-        Output::Table => {
-            let mut screen = screen(&accounts, &forecasts, form(), clock.wall());
-            screen.push_all(freezes.lines(clock));
-            ignore_broken_pipe(print_screen(&screen))?;
-            note_each(scheduled_events(log, clock, &clusters).await);
-        }
+    if let [cluster] = &clusters[..]
+        && accounts.is_empty()
+        && !listed.is_incomplete
+        && let Some(message) = unknown_cluster(log, clock, config, cluster).await?
+    {
+        note(&message);
+        client.note(Screen::of_lines(ActiveFreezes::read(&clusters, log, clock).await.lines(clock)));
+    } else if !accounts.is_empty() || !listed.is_incomplete {
+        print_accounts(&accounts, &forecasts, Vec::new(), &clusters, args.output, client).await?;
     }
 
     if listed.is_cut {
         note(&format!("the list is cut at --limit {limit}; raise that limit to see older updates"));
     }
     Ok(if listed.is_incomplete { Exit::Other } else { Exit::Completed })
+}
+
+/// Prints the list, and the clusters' freezes. `missing` has a line for each update whose history is lost.
+async fn print_accounts(
+    accounts: &[UpdateStatus],
+    forecasts: &[Forecast],
+    missing: Vec<Text>,
+    clusters: &[ClusterName],
+    output: ListOutput,
+    client @ Client { log, clock, .. }: Client<'_>,
+) -> Result<(), Failure> {
+    let freezes = ActiveFreezes::read(clusters, log, clock).await;
+    let has_updates = !accounts.is_empty() || !missing.is_empty();
+    if output == ListOutput::Json {
+        client.note(missing);
+        accounts.iter().try_for_each(|account| ignore_broken_pipe(freezes.print_status(account)))?;
+    } else if has_updates {
+        let mut screen = screen(accounts, forecasts, client.is_brief(), clock.wall());
+        screen.push_all(missing.into_iter().chain(freezes.lines(clock)));
+        ignore_broken_pipe(client.out.print(screen))?;
+    } else {
+        note("no updates");
+    }
+
+    if !has_updates {
+        client.note(Screen::of_lines(freezes.lines(clock)));
+    }
+    if output == ListOutput::Table {
+        client.note(scheduled_events(log, clock, clusters).await);
+    }
+    Ok(())
 }
 
 fn selected_clusters(args: &ListArgs, config: &Config) -> Result<Vec<ClusterName>, Failure> {
@@ -161,12 +191,6 @@ fn selected_clusters(args: &ListArgs, config: &Config) -> Result<Vec<ClusterName
             "no cluster is configured; add --cluster NAME, or specify a configuration file with --config",
         )),
         None => Ok(config.clusters.keys().cloned().collect()),
-    }
-}
-
-fn note_each(lines: impl IntoIterator<Item = String>) {
-    for line in lines {
-        note(&line);
     }
 }
 
@@ -248,11 +272,10 @@ impl UpdateList {
     }
 
     /// Returns the status of each update. A cluster is polled only if one of its updates has a problem.
-    async fn accounts(&self, polls: &ClusterPolls<'_>, output: Output, log: &dyn EventLog) -> Vec<UpdateStatus> {
-        let clock = polls.clock;
-        let scope = &polls.config.scope();
+    async fn accounts(&self, client: Client<'_>, output: ListOutput) -> Vec<UpdateStatus> {
+        let Client { log, clock, .. } = client;
         let read = |(index, tracked): (usize, _)| async move {
-            let mut reader = StatusReader::new(scope.clone(), Intervals::default());
+            let mut reader = client.reader();
             reader.set_later(tracked, &self.admitted_after(index));
             if let Err(error) = reader.read(tracked, log, clock).await {
                 note(&plain(&format!("cannot determine what update {} is waiting for: {error}", tracked.update)));
@@ -269,11 +292,11 @@ impl UpdateList {
             }
         }
         let polled =
-            concurrently(to_poll.iter().map(|(cluster, planned)| polls.poll(cluster, planned)).collect()).await;
+            concurrently(to_poll.iter().map(|(cluster, planned)| client.poll(cluster, planned)).collect()).await;
         let polled = BTreeMap::from_iter(to_poll.into_keys().zip(polled));
 
         // A program may pass JSON on to somebody with another login.
-        let mut is_read_only = if output == Output::Json { Some(false) } else { None };
+        let mut is_read_only = if output == ListOutput::Json { Some(false) } else { None };
         let mut accounts = Vec::new();
         for (tracked, (mut reader, has_a_problem)) in self.updates.iter().zip(readers) {
             let cluster = if has_a_problem { tracked.cluster() } else { None };
@@ -313,9 +336,9 @@ fn insert(update: UpdateStatus, accounts: &mut Vec<UpdateStatus>) {
     }
 }
 
-/// Formats the state column, which also shows an unfinished rollback or cancellation, and the number of warnings. A
-/// terminal also gets the use of a fallback type.
-fn state(update: &Progress, forecast: Option<&Forecast>, form: Form) -> String {
+/// Formats the state column, which also shows an unfinished rollback or cancellation, the use of a fallback type, and the
+/// number of warnings.
+fn state(update: &Progress, forecast: Option<&Forecast>) -> Text {
     let mut parts = vec![update.state_word().to_owned()];
     if forecast.is_some_and(|forecast| forecast.is_void) {
         parts.push("will be rejected".to_owned());
@@ -327,36 +350,34 @@ fn state(update: &Progress, forecast: Option<&Forecast>, form: Form) -> String {
             parts.push("rolling back".to_owned());
         }
     }
-    if form == Form::Short && update.has_used_a_fallback {
+    if update.has_used_a_fallback {
         parts.push("fallback".to_owned());
     }
     if !update.warnings.is_empty() {
         parts.push(count(update.warnings.len(), "warning"));
     }
-    parts.join(", ")
+    update.toned(&parts.join(", "))
 }
 
 /// The table, and below it the updates that need attention.
-pub(crate) fn screen(accounts: &[UpdateStatus], forecasts: &[Forecast], form: Form, now: Timestamp) -> Screen {
+pub(crate) fn screen(accounts: &[UpdateStatus], forecasts: &[Forecast], is_brief: bool, now: Timestamp) -> Screen {
     let forecast =
         |account: &UpdateStatus| forecasts.iter().find(|known| known.tracked.update == account.progress.update);
-    let mut screen = match form {
-        Form::Full => Screen::of_table(
-            &["ID", "CLUSTER", "STATE", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"],
-            accounts.iter().map(|account| full_row(&account.progress, forecast(account))),
-        ),
-        Form::Short => Screen::of_table(
-            &["ID", "CLUSTER", "OPERATION", "STATE", "WHEN", "BY"],
-            accounts.iter().map(|account| short_row(account, forecast(account), now)),
-        ),
-    };
+    let mut titles = vec!["ID", "CLUSTER", "OPERATION", "STATE", "WHEN", "BY"];
+    if !is_brief {
+        titles.extend(["DURATION", "WHY"]);
+    }
+    let mut screen =
+        Screen::of_table(&titles, accounts.iter().map(|account| row(account, forecast(account), is_brief, now)));
 
     for account in accounts {
-        for (n, line) in attention_lines(account, forecast(account), form, now).into_iter().enumerate() {
+        for (n, line) in attention_lines(account, forecast(account), now).into_iter().enumerate() {
             // A pipe gets the id on every line, for `grep`.
-            let label =
-                if n > 0 && form == Form::Short { "  ".into() } else { Text::id(account.progress.update).then(": ") };
-            screen.push(label.then(line));
+            screen.push(if n > 0 && is_brief {
+                text!("  {}", line)
+            } else {
+                text!("{}: {}", account.progress.update, line)
+            });
         }
     }
     screen
@@ -364,58 +385,49 @@ pub(crate) fn screen(accounts: &[UpdateStatus], forecasts: &[Forecast], form: Fo
 
 /// An update's lines below the table: its start time, its task's failure, its alerts, any unreviewed data loss, and
 /// the next steps.
-fn attention_lines(account: &UpdateStatus, forecast: Option<&Forecast>, form: Form, now: Timestamp) -> Vec<Text> {
+fn attention_lines(account: &UpdateStatus, forecast: Option<&Forecast>, now: Timestamp) -> Vec<Text> {
     let mut lines = Vec::new();
     if let Some(Forecast { notice, .. }) = forecast
         && notice.severity != Severity::Info
     {
-        lines.push(notice.advice(now).into());
+        lines.push(notice.advice(now));
     }
     // A terminal has a booking's start time in the table.
     if account.progress.state() == UpdateState::Scheduled
         && let Some(why) = &account.progress.waiting
-        && (form == Form::Full || account.start_time().is_none() || why.remedy.is_some())
+        && (!account.audience.is_brief || account.start_time().is_none() || why.remedy.is_some())
     {
-        lines.push(why.text());
+        lines.push(why.sentence());
     }
     if account.problem().is_some()
         && let Some(failure) = &account.progress.task_failure
     {
         lines.push(Text::from(failure.message.as_str()));
     }
-    lines.extend(account.problem_lines(form));
+    lines.extend(account.problem_lines());
     let is_a_loss = |notice: &&Notice| notice.code == EARLIER_DATA_LOSS && notice.severity != Severity::Alert;
-    lines.extend(account.status.notices.iter().filter(is_a_loss).map(|loss| loss.advice(now).into()));
-    let steps = as_typed(account).step_lines();
-    lines.extend(steps.into_iter().map(Text::from));
+    lines.extend(account.status.notices.iter().filter(is_a_loss).map(|loss| loss.advice(now)));
+    lines.extend(account.step_lines());
     lines
 }
 
-fn full_row(update: &Progress, forecast: Option<&Forecast>) -> Vec<Text> {
-    vec![
-        Text::id(update.update),
-        update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
-        state(update, forecast, Form::Full).into(),
-        update.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default().into(),
-        short_seconds(update.seconds).into(),
-        Text::quoted(update.by.as_deref().unwrap_or_default()),
-        update.what().into(),
-        Text::quoted(update.why.as_deref().unwrap_or_default()),
-    ]
-}
-
-fn short_row(account: &UpdateStatus, forecast: Option<&Forecast>, now: Timestamp) -> Vec<Text> {
+fn row(account: &UpdateStatus, forecast: Option<&Forecast>, is_brief: bool, now: Timestamp) -> Vec<Text> {
     let update = &account.progress;
-    let when = match account.start_time() {
-        Some(start) if update.is_booking() => date(start, now),
-        Some(_) | None => update.requested_at.map(|at| ago(at, now)).unwrap_or_default(),
+    let when = match (account.start_time(), update.requested_at) {
+        (_, Some(at)) if !is_brief => at.strftime("%F %TZ").to_string(),
+        (Some(start), _) if update.is_booking() => date(start, now),
+        (_, at) => at.map(|at| ago(at, now)).unwrap_or_default(),
     };
-    vec![
-        Text::id(update.update),
+    let mut row = vec![
+        update.update.into(),
         update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
         update.what().into(),
-        state(update, forecast, Form::Short).into(),
+        state(update, forecast),
         when.into(),
         Text::quoted(update.by.as_deref().unwrap_or_default()),
-    ]
+    ];
+    if !is_brief {
+        row.extend([short_seconds(update.seconds).into(), Text::quoted(update.why.as_deref().unwrap_or_default())]);
+    }
+    row
 }

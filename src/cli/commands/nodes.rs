@@ -10,7 +10,7 @@ use crate::app::names::{cluster_named, configured_clusters};
 use crate::app::poll::{ClusterClients, poller};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{print, print_screen};
+use crate::cli::output::print::{Printer, print, print_json};
 use crate::cli::service;
 use crate::cli::wire::{Adapters, aws_settings, fleet, handle, load_credentials};
 use crate::config::{Cluster, Config};
@@ -51,7 +51,12 @@ pub struct NodesArgs {
     output: Output,
 }
 
-pub(crate) async fn run(args: &NodesArgs, config: &Config, clock: &SystemClock) -> Result<Exit, Failure> {
+pub(crate) async fn run(
+    args: &NodesArgs,
+    config: &Config,
+    clock: &SystemClock,
+    out: &Printer,
+) -> Result<Exit, Failure> {
     let clusters = selected_clusters(args, config)?;
 
     let shared = Arc::new((Mutex::new(()), clock.clone()));
@@ -71,9 +76,9 @@ pub(crate) async fn run(args: &NodesArgs, config: &Config, clock: &SystemClock) 
 
     for (n, inventory) in inventories.iter().enumerate() {
         let printed = match args.output {
-            Output::Table if n == 0 => print_screen(&inventory.screen()),
-            Output::Table => print("").and_then(|()| print_screen(&inventory.screen())),
-            Output::Json => print(&serde_json::to_string(inventory).map_err(Failure::other)?),
+            Output::Table if n == 0 => out.print(inventory.screen()),
+            Output::Table => print("").and_then(|()| out.print(inventory.screen())),
+            Output::Json => print_json(inventory),
         };
         ignore_broken_pipe(printed)?;
     }

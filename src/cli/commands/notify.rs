@@ -8,7 +8,7 @@ use futures::future::join_all;
 use crate::app::failure::Failure;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{note, print, print_screen};
+use crate::cli::output::print::{PLAIN, note, print};
 use crate::cli::wire::Adapters;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, WorkerName};
@@ -169,5 +169,5 @@ fn show(outcomes: &[TrialOutcome], output: Output) -> Result<(), Failure> {
         let by = worker.as_ref().map_or("this command".to_owned(), ToString::to_string);
         rows.push(vec![receiver.clone(), if *taken { "yes" } else { "NO" }.to_owned(), by, answer.clone()]);
     }
-    print_screen(&Screen::of_table(&["CHANNEL", "DELIVERED", "SENT BY", "RESPONSE"], rows))
+    PLAIN.print(Screen::of_table(&["CHANNEL", "DELIVERED", "SENT BY", "RESPONSE"], rows))
 }

@@ -17,19 +17,20 @@ use crate::app::validation::KnownCommands;
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::request::{RequestArgs, from_help};
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{form, note, print, print_screen};
+use crate::cli::output::print::{note, print_json, warn};
+use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
-use crate::event::Reason;
+use crate::event::{Reason, Spec, UpdateRequested};
 use crate::exit::Exit;
 use crate::lifecycle::limits::SURVEY_TIMEOUT;
-use crate::ports::{Clock, EventLog};
-use crate::views::plan::PlanVerdict;
-use crate::views::plan::{PlanView, Usage};
-use crate::views::quoted;
-use crate::views::screen::{Form, Screen};
+use crate::ports::Clock;
+use crate::views::plan::{Detail, PlanVerdict, PlanView, Usage};
+use crate::views::screen::Screen;
+use crate::views::{Suggestion, Text, quoted, text};
 
 /// Interval between progress messages. Observing a responsive cluster takes less time than this.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -104,30 +105,22 @@ struct JsonPlan<'a> {
     sizes: Vec<sizes::Size>,
 }
 
-/// The inputs of `plan` other than its options.
-pub(crate) struct PlanContext<'a> {
-    pub target: PlanTarget<'a>,
-    /// The process arguments, from which the matching `start` command is built.
-    pub typed: &'a [String],
-    pub commands: KnownCommands,
-    /// Whether a standing worker is expected to run the update. Otherwise `apply` will.
-    pub standing_worker: bool,
-}
-
 /// Prints a plan. `permissions` tests the event store's user, and may refuse the plan. `first_writes` gives the
 /// warnings about writes that need consent, which refuse nothing.
 pub(crate) async fn show(
     args: &PlanArgs,
-    PlanContext { target, typed, commands, standing_worker }: PlanContext<'_>,
     submission: Submission,
-    log: &dyn EventLog,
+    target: PlanTarget<'_>,
     permissions: impl Future<Output = Option<Reason>>,
     first_writes: impl Future<Output = Vec<String>>,
+    client @ Client { config, log, .. }: Client<'_>,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
     let request = &submission.request;
     let spec = &request.spec;
-    let verbose = args.verbose;
+    let commands = KnownCommands::of_client(config);
+    let standing_worker = config.standing_worker;
+    warn_of_probe(spec, &request.cluster, config);
 
     let local_refusal = commands.local_refusal(spec, &request.cluster, log, &*clock).await;
     let warnings = if local_refusal.is_some() { Vec::new() } else { commands.local_warnings(spec, &request.cluster) };
@@ -136,20 +129,18 @@ pub(crate) async fn show(
     };
     let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
     let planning = std::pin::pin!(make_plan(&submission, &commands, target, log, &clock, refusal));
-    let ((mut plan, sizes), (), first_writes) = tokio::join!(
+    let ((mut plan, sizes), (), (), first_writes) = tokio::join!(
         with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),
-        note_queued(&request.cluster, Some(request), log, &*clock),
+        note_queued(&request.cluster, Some(request), client),
+        note_ahead(&request.cluster, client),
         first_writes
     );
 
-    for warning in warnings {
-        note(&warning);
+    client.note(warnings);
+    for warning in first_writes {
+        client.note(vec![Text::caution(warning), Text::default()]);
     }
     plan.is_strict = args.strict;
-    for warning in first_writes {
-        let gap = if form() == Form::Short { "\n" } else { "" };
-        note(&format!("warning: {warning}{gap}"));
-    }
 
     let is_ready = match plan.verdict {
         PlanVerdict::Ready => true,
@@ -158,7 +149,7 @@ pub(crate) async fn show(
     };
     let printed = match args.output {
         Output::Table => {
-            let mut screen = screen(&plan, &sizes, verbose);
+            let mut screen = screen(&plan, &sizes, args.verbose, client);
             let next = if standing_worker { "start" } else { "apply" };
             if is_ready
                 && let Some(digest) = &plan.digest
@@ -170,48 +161,53 @@ pub(crate) async fn show(
                 } else {
                     ("To start exactly this plan:", Some(digest.as_str()))
                 };
-                if let Some(line) = start_line(typed, next, digest) {
-                    screen.push_all(["", heading, &format!("  {line}")]);
+                let typed = Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+                if let Some(line) = start_line(&typed, next, digest) {
+                    screen.push_all([Text::default(), heading.into(), text!("  {}", Suggestion::Shell(line))]);
                 }
             }
-            print_screen(&screen)
+            client.out.print(screen)
         }
-        Output::Json => print(&serde_json::to_string(&JsonPlan { plan: &plan, sizes }).map_err(Failure::other)?),
+        Output::Json => print_json(&JsonPlan { plan: &plan, sizes }),
     };
     ignore_broken_pipe(printed)?;
     Ok(if is_ready { Exit::Completed } else { Exit::Refused })
 }
 
 /// Names the cluster's waiting requests and bookings, which would run besides the `planned` update.
-pub(crate) async fn note_queued(
-    cluster: &ClusterName,
-    planned: Option<&crate::event::UpdateRequested>,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) {
-    for notice in queued_requests(log, clock, cluster, planned, note).await {
-        note(&notice.advice(clock.wall()));
+pub(crate) async fn note_queued(cluster: &ClusterName, planned: Option<&UpdateRequested>, client: Client<'_>) {
+    for notice in queued_requests(client.log, client.clock, cluster, planned, note).await {
+        client.note(notice.advice(client.clock.wall()));
     }
 }
 
 /// Warns of the other clusters' updates that the planned one would wait for.
-pub(crate) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn EventLog, clock: &dyn Clock) {
-    if let Some(notice) = updates_ahead(log, clock, config, cluster).await {
-        note(&notice.advice(clock.wall()));
+pub(crate) async fn note_ahead(cluster: &ClusterName, client: Client<'_>) {
+    if let Some(notice) = updates_ahead(client.log, client.clock, client.config, cluster).await {
+        client.note(notice.advice(client.clock.wall()));
+    }
+}
+
+/// Warns if an update's write probe may be unable to verify the cluster's certificates.
+pub(crate) fn warn_of_probe(spec: &Spec, cluster: &ClusterName, config: &Config) {
+    let has_shared_name =
+        config.clusters.get(cluster).is_some_and(|cluster| cluster.tls && cluster.cluster_dns.is_some());
+    if spec.probe.is_some() && has_shared_name {
+        warn(&format!(
+            "if a node's certificate covers only `cluster_dns`, {PROBE_CANNOT_CONNECT}. Its result would look like a \
+             write outage"
+        ));
     }
 }
 
 /// Formats a plan with the nodes' sizes.
-pub(crate) fn screen(plan: &PlanView, sizes: &[sizes::Size], verbose: bool) -> Screen {
+pub(crate) fn screen(plan: &PlanView, sizes: &[sizes::Size], verbose: bool, client: Client<'_>) -> Screen {
     let is_viable = !plan.is_refused() || plan.only_lacks_a_worker();
-    let compares_sizes = is_viable && sizes::scales_down(sizes);
-    if form() == Form::Short && !verbose {
-        let usage = if compares_sizes { sizes::usage(sizes) } else { Usage::default() };
-        return plan.short_screen(&usage);
-    }
+    let compares_sizes = is_viable && !verbose && sizes::scales_down(sizes);
+    let usage = if compares_sizes { sizes::usage(sizes) } else { Usage::default() };
 
-    let mut screen = plan.screen(verbose);
-    if verbose || compares_sizes {
+    let mut screen = plan.screen(&Detail { verbose, is_brief: client.is_brief(), usage });
+    if verbose {
         screen.append(sizes::screen(sizes));
     }
     screen

@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
-use crate::cli::output::print::{note, print};
+use crate::cli::output::print::{PLAIN, note, print};
 use crate::cli::wire;
 use crate::config::{Cluster, Config};
 use crate::domain::auto_scaling::GroupAccess;
@@ -18,7 +18,7 @@ use crate::iam::statements::Feature;
 use crate::iam::{ClusterAccess, PolicyDocument, Selection, Tag, VolumeKeys};
 use crate::ports::Fleet;
 use crate::runner::calls_systems_manager;
-use crate::views::{plain, quoted};
+use crate::views::{Suggestion, Text, plain, quoted, text};
 use crate::worker::{Neighbours, survey_members};
 
 const WITHOUT_DISCOVERY: &str = "to print the policy without discovery, pass --tag KEY=VALUE and --account ID";
@@ -172,7 +172,10 @@ fn selected_clusters<'a>(
 ) -> Result<Vec<(&'a ClusterName, &'a Cluster)>, Failure> {
     let configured = &config.clusters;
     if configured.is_empty() {
-        return Err(Failure::usage("no cluster is configured; run `esdb-rollout setup`, or pass --config"));
+        return Err(Failure::usage(text!(
+            "no cluster is configured; run `{}`, or pass --config",
+            Suggestion::Bare("setup ADDRESS")
+        )));
     }
 
     let mut names = BTreeSet::new();
@@ -218,7 +221,7 @@ async fn access(
     let members = discover(name, cluster, &fleet).await?;
     let ids: BTreeSet<InstanceId> = members.iter().map(|instance| instance.id.clone()).collect();
     let first = ids.first().ok_or_else(|| Failure::refused(format!("no instance was found; {WITHOUT_DISCOVERY}")))?;
-    let account = fleet.account_of(first).await.map_err(Failure::unreachable)?;
+    let account = fleet.account_of(first).await.map_err(|error| Failure::unreachable(error.to_string()))?;
     if features.contains(&Feature::StopAndStart) {
         keys.extend(volume_keys(&fleet, &ids).await?);
     }
@@ -261,7 +264,11 @@ async fn discover(name: &ClusterName, cluster: &Cluster, fleet: &Ec2Fleet) -> Re
     let survey = survey_members(&handle, &Neighbours::new()).await;
 
     if let Some(reason) = survey.reasons.first() {
-        return Err(Failure::refused(format!("{}; {}; or, {WITHOUT_DISCOVERY}", reason.found, reason.remedy)));
+        return Err(Failure::refused(text!(
+            "{}; {}; or, {WITHOUT_DISCOVERY}",
+            &reason.found,
+            Text::stored(&reason.remedy)
+        )));
     }
     if let Some(missing) = survey.missing.first() {
         return Err(Failure::unreachable(format!("{missing}; {WITHOUT_DISCOVERY}")));
@@ -317,7 +324,10 @@ fn warn_if_untagged(members: &[Instance], Tag { key, value }: &Tag, region: &str
     if !ids.is_empty() {
         let tags = quoted(&serde_json::json!([{ "Key": key, "Value": value }]).to_string());
         let command = format!("aws ec2 create-tags --region {region} --resources {} --tags {tags}", ids.join(" "));
-        note(&plain(&format!("the policy does not cover these instances until they have the tag: {command}")));
+        PLAIN.note(text!(
+            "the policy does not cover these instances until they have the tag: {}",
+            Suggestion::Shell(command)
+        ));
         if members.iter().any(|instance| instance.auto_scaling_group.is_some()) {
             note("also tag their Auto Scaling group, with `propagate_at_launch`, so that replacements get the tag");
         }

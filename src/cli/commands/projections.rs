@@ -7,7 +7,7 @@ use crate::app::failure::Failure;
 use crate::cli::args::output::OutputArgs;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{note, print, print_screen};
+use crate::cli::output::print::{PLAIN, note, print};
 use crate::esdb::{ProjectionStatus, Projections, ProjectionsError, ProjectionsLeader};
 use crate::exit::Exit;
 use crate::views::plain;
@@ -66,8 +66,8 @@ doing so puts heavy load on a large event store. The user must be in $admins or 
 impl From<ProjectionsError> for Failure {
     fn from(error: ProjectionsError) -> Self {
         match error {
-            ProjectionsError::NoLeader { .. } | ProjectionsError::Node(_) => Self::unreachable(error),
-            ProjectionsError::Off => Self::refused(error),
+            ProjectionsError::NoLeader { .. } | ProjectionsError::Node(_) => Self::unreachable(error.to_string()),
+            ProjectionsError::Off => Self::refused(error.to_string()),
             ProjectionsError::Refused { .. } => Self::other(anyhow::anyhow!("{error}")),
         }
     }
@@ -241,14 +241,14 @@ fn show(rows: &[Row], output: Output) -> Result<(), Failure> {
         titles.push("DEPLOYED");
     }
     titles.extend(["STATUS", "PROGRESS", "POSITION"]);
-    print_screen(&Screen::of_table(&titles, rows.iter().map(|row| row.cells(shows_action))))?;
+    PLAIN.print(Screen::of_table(&titles, rows.iter().map(|row| row.cells(shows_action))))?;
 
     for row in rows {
         if let Some(status) = &row.status
             && !status.reason.is_empty()
         {
             let reason: Vec<&str> = status.reason.split_whitespace().collect();
-            print(&format!("{}: {}", row.name, plain(&reason.join(" "))))?;
+            PLAIN.print(format!("{}: {}", row.name, plain(&reason.join(" "))))?;
         }
     }
     Ok(())

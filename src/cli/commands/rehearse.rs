@@ -16,15 +16,15 @@ use crate::cli::args::time::duration;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{print, print_screen};
-use crate::cli::output::{log_lines, terminal};
+use crate::cli::output::log_lines;
+use crate::cli::output::print::{PLAIN, Printer, print};
 use crate::domain::ids::InstanceType;
 use crate::event::{OnFailure, OnSilentNode, Operation, Spec};
 use crate::exit::{self, Exit};
 use crate::rehearsal::{
     Asides, Folder, Options, RehearsalError, RehearsalProgress, START_TYPE, SimOptions, StageError, UPGRADE, VERSION,
 };
-use crate::views::screen::Form;
+use crate::views::Audience;
 
 /// Options of `rehearse`.
 #[derive(Args, Debug)]
@@ -94,26 +94,20 @@ pub struct RehearseArgs {
 }
 
 impl RehearseArgs {
-    /// The short form is the display and result of `apply`. The full form has the events and the timings.
-    pub(crate) fn form(&self) -> Form {
-        match UpdateDisplay::new(self.output, true) {
-            UpdateDisplay::Live if !self.verbose => Form::Short,
-            _ => Form::Full,
-        }
+    /// Whether it shows the display and result of `apply`, in place of the events and the timings.
+    fn is_live(&self) -> bool {
+        matches!(UpdateDisplay::new(self.output, true), UpdateDisplay::Live) && !self.verbose
     }
 
-    /// The default log filter. The worker's log repeats the problems that the short form shows, with commands to run.
+    /// The default log filter. The worker's log repeats the problems of the live display, with commands to run.
     pub(crate) fn log_filter(&self) -> &'static str {
-        match self.form() {
-            Form::Short => "esdb_rollout=error,esdb_rollout_worker=off",
-            Form::Full => log_lines::OF_COMMANDS,
-        }
+        if self.is_live() { "esdb_rollout=error,esdb_rollout_worker=off" } else { log_lines::OF_COMMANDS }
     }
 
     /// Builds the spec that `start` would build from the same options.
     fn spec(&self) -> Result<Spec, Failure> {
         let options = OperationArgs { run: self.run.clone(), safeguards: self.safeguards, ..OperationArgs::default() };
-        options.spec(Some(&self.strategy), Spec::default()).map_err(Failure::usage)
+        options.spec(Some(&self.strategy), Spec::default()).map_err(Failure::invalid)
     }
 }
 
@@ -160,7 +154,7 @@ Examples:
 /// Rehearses an update and prints the report.
 pub(crate) async fn execute(args: &RehearseArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
-        print_screen(&faults())?;
+        PLAIN.print(faults())?;
         return Ok(Exit::Completed);
     }
 
@@ -176,19 +170,18 @@ pub(crate) async fn execute(args: &RehearseArgs) -> Result<Exit, Failure> {
         auto_scaling_group: args.group.auto_scaling_group,
     };
 
-    let form = args.form();
-    terminal::abbreviate_ids(form == Form::Short);
     let asides = Asides::default();
-    let mut display = RehearsalDisplay::new(form, args.output, asides.clone());
+    let mut display = RehearsalDisplay::new(args.is_live(), args.output, asides.clone());
     let mut show_progress = |progress: RehearsalProgress<'_>| display.show(progress, &options);
     let rehearsed = crate::rehearsal::rehearse(&options, &asides, &mut show_progress).await;
     let displayed = display.finish();
 
     let (report, status) = rehearsed.map_err(failure)?;
-    let printed = match (args.output, form) {
-        (Output::Table, Form::Short) => print_screen(&screens::result(&status, &report)),
-        (Output::Table, Form::Full) => print("").and_then(|()| print_screen(&report.screen())),
-        (Output::Json, _) => print(&report.json().map_err(Failure::other)?.to_string()),
+    let out = Printer { audience: Audience { has_short_ids: true, ..status.audience.clone() } };
+    let printed = match args.output {
+        Output::Table if args.is_live() => out.print(screens::result(&status, &report)),
+        Output::Table => print("").and_then(|()| PLAIN.print(report.screen())),
+        Output::Json => print(&report.json().map_err(Failure::other)?.to_string()),
     };
     ignore_broken_pipe(printed)?;
     ignore_broken_pipe(displayed)?;
@@ -216,7 +209,7 @@ fn instance_type(typed: &str) -> InstanceType {
 
 fn failure(error: RehearsalError) -> Failure {
     match error {
-        RehearsalError::Stage(StageError::Option(error)) => Failure::usage(error),
+        RehearsalError::Stage(StageError::Option(error)) => Failure::invalid(error),
         other => Failure::other(other),
     }
 }

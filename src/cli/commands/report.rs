@@ -7,14 +7,14 @@ use jiff::tz::TimeZone;
 
 use crate::app::failure::Failure;
 use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::Selection;
 use crate::cli::output::print::print;
-use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::observe;
 use crate::exit::Exit;
-use crate::ports::EventLog;
 use crate::report::render;
+use crate::views::{Suggestion, text};
 
 /// Options of `report`.
 #[derive(Args, Debug)]
@@ -32,16 +32,16 @@ pub struct ReportArgs {
     pub update: UpdateArgs,
 }
 
-pub(crate) async fn execute(args: ReportArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
-    let ClusterPolls { config, clock, .. } = *polls;
-    let id = Selection::new(args.update, config, log, clock).await?.update().await?;
+pub(crate) async fn execute(args: ReportArgs, client: Client<'_>) -> Result<Exit, Failure> {
+    let clock = client.clock;
+    let id = Selection::new(args.update, client).await?.update().await?;
     if std::io::stdout().is_terminal() {
-        let text = format!("the report is an HTML file; redirect it: esdb-rollout report {id} > update.html");
+        let text = text!("the report is an HTML file; redirect it: `{} > update.html`", Suggestion::Report(id));
         return Err(Failure::usage(text));
     }
 
-    let observed = observe(log, clock, config, id).await?;
-    let poll = polls.for_status(&observed.tracked, &observed.reader).await;
+    let observed = observe(id, client).await?;
+    let poll = client.for_status(&observed.tracked, &observed.reader).await;
     let account = observed.reader.status(&observed.tracked, poll.as_ref(), clock);
     let html = render(&account, &observed.tracked.history, clock.wall(), Some(&TimeZone::system()));
     ignore_broken_pipe(print(&html))?;

@@ -13,7 +13,7 @@ use tokio::signal::unix::SignalKind;
 
 use crate::app::failure::Failure;
 use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
-use crate::cli::output::print::{note, print, print_screen};
+use crate::cli::output::print::{PLAIN, note, print};
 use crate::cli::signals;
 use crate::domain::ids::{Address, InstanceId, InstanceType};
 use crate::domain::inspection::ScheduledEvent;
@@ -148,7 +148,7 @@ With TLS and users:
 /// Serves a simulated cluster until SIGTERM or SIGINT, or until its shell exits.
 pub(crate) async fn execute(args: &SimArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
-        print_screen(&faults())?;
+        PLAIN.print(faults())?;
         return Ok(Exit::Completed);
     }
     if args.group.auto_scaling_group && args.ec2_endpoint.is_some() {
@@ -240,9 +240,9 @@ fn write_config(path: &Path, config: &str) -> Result<(), Failure> {
 /// `ec2_ip` is the address of the built-in EC2, if that is used.
 fn stage_failure(error: StageError, nodes: &[Address], ec2_ip: Option<Ipv4Addr>) -> Failure {
     match error {
-        StageError::Option(error) => Failure::usage(error),
+        StageError::Option(error) => Failure::invalid(error),
         StageError::Instances(text) => Failure::usage(text),
-        StageError::Ec2(error) => Failure::unreachable(error).during("describing the nodes' instances"),
+        StageError::Ec2(error) => Failure::unreachable(error.to_string()).during("describing the nodes' instances"),
         StageError::Serve(error) if error.kind() == ErrorKind::AddrNotAvailable => missing_addresses(nodes, ec2_ip),
         other @ StageError::Serve(_) => Failure::other(other),
     }
@@ -309,7 +309,7 @@ async fn external_ec2(
     let region = args.ec2_region.clone();
     let url = args.ec2_endpoint.clone();
     let config = AwsConfig { region: Some(region.clone()), endpoint: url.clone(), ..AwsConfig::default() };
-    let fleet = Ec2Fleet::connect(config).await.map_err(Failure::usage)?;
+    let fleet = Ec2Fleet::connect(config).await.map_err(Failure::invalid)?;
     Ok(ExternalEc2 { fleet: Box::new(fleet), region, url, instances })
 }
 

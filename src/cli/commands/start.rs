@@ -7,7 +7,6 @@ use clap::Args;
 use futures::FutureExt;
 use jiff::Timestamp;
 
-use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
 use crate::app::missing_worker::missing_worker;
 use crate::app::planned_later::{is_planned_later, lasting_findings};
@@ -20,26 +19,23 @@ use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::output::json_help;
 use crate::cli::args::request::{RequestArgs, from_help};
 use crate::cli::args::time::duration;
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::follow::response::{Delays, announce_after_response, not_submitted, report_response};
+use crate::cli::follow::response::{Delays, announce_after_response, how_to_follow, not_submitted, report_response};
 use crate::cli::follow::{Follow, follow};
 use crate::cli::output::format::Output;
-use crate::cli::output::keyboard::Keyboard;
-use crate::cli::output::print::{note, print};
-use crate::cli::output::status::show_status;
-use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::output::print::{note, print, print_json, warn};
 use crate::cli::queries::first_write::require_consent;
-use crate::cli::queries::heard::reader;
 use crate::cli::queries::moved_booking::{read_submission, refuse_if_outdated};
-use crate::config::Config;
 use crate::domain::ids::{ClusterName, NodeTypes, UpdateId};
 use crate::event::window::{is_open, next_opening};
 use crate::event::{PlannedCheck, UpdateRequested};
 use crate::exit::{self, Exit};
-use crate::ports::{Clock, EventLog};
+use crate::ports::Clock;
 use crate::store::tracked::Tracked;
-use crate::views::plain;
 use crate::views::plan::{not_yet, past_start};
+use crate::views::screen::Screen;
+use crate::views::{Suggestion, Text, plain, text};
 use crate::worker::{ClusterHandle, frozen};
 
 /// Options of `start`.
@@ -106,30 +102,26 @@ pub struct StartArgs {
 pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Clock>), String>>>(
     args: StartArgs,
     connect: impl FnOnce(ClusterName) -> Access,
-    keyboard: Option<&Keyboard>,
-    log: &dyn EventLog,
-    polls: &ClusterPolls<'_>,
+    client: Client<'_>,
 ) -> Result<Exit, Failure> {
-    let ClusterPolls { config, clients, clock } = *polls;
-    let (submission, moved) = Box::pin(read_submission(&args.request, &args.operation, config, log, clock)).await?;
+    let Client { config, log, clock, .. } = client;
+    let (submission, moved) = Box::pin(read_submission(&args.request, &args.operation, client)).await?;
     let commands = KnownCommands::of_client(config);
     let cluster = submission.request.cluster.clone();
 
     let mut initialized = true;
     let prepare = async {
-        let types = check_against_the_cluster(&submission, &commands, connect, log, clock).await?;
+        let types = check_against_the_cluster(&submission, &commands, connect, client).await?;
         if let Some(moved) = &moved {
             refuse_if_outdated(moved, &submission, &types, log).await?;
         }
-        note_unknown_cluster(&cluster, config, log, clock).await;
-        if let Some(clients) = clients {
-            require_consent(log, config, clients, keyboard).await?;
-        }
+        note_unknown_cluster(&cluster, client).await;
+        require_consent(client).await?;
 
         let seen;
-        (initialized, seen) = tokio::join!(is_initialized(log, note), polls.see(&cluster));
-        if let Some(check) = past_start(&submission.request, clock.wall()) {
-            note(&format!("warning: {}", check.found));
+        (initialized, seen) = tokio::join!(is_initialized(log, |warning| client.note(warning)), client.see(&cluster));
+        if let Some(check) = past_start(&submission.request, clock.wall(), clock.zone()) {
+            warn(&check.found);
         }
         Ok(SeenCluster { types, ..seen })
     };
@@ -143,36 +135,35 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     if let Ok(Some(freeze)) = frozen(log, &cluster, clock.wall()).await
         && !submission.request.starts_after(freeze.until)
     {
-        let told = freeze.told_in(clock.zone(), &cluster, clock.wall());
-        delays.freeze = Some(plain(&format!("no node will be updated yet: {told}")));
+        let told = freeze.told(&cluster, clock.wall());
+        delays.freeze = Some(text!("no node will be updated yet: {}", told));
     }
 
     // What a rejected request would have done to the bookings does not matter.
     let other_bookings = async || {
-        note_window_that_blocks(update, &submission.request, clock.wall());
-        booking_lines(&cluster, Some(update), log, clock).await.iter().for_each(|line| note(line));
+        client.note(Screen::of_lines(window_that_blocks(update, &submission.request, clock.wall())));
+        client.note_bookings(&cluster, Some(update)).await;
     };
 
     if args.wait {
         let StartArgs { timeout, stay, output, .. } = args;
-        let polls = ClusterPolls { config, clients: None, clock };
         let announcing = Box::pin(async {
-            if announce_after_response(&delays, log, clock, config, update).await {
+            if announce_after_response(&delays, update, client).await {
                 other_bookings().await;
             }
         });
         return tokio::select! {
             biased;
             never = announcing.then(|()| std::future::pending()) => never,
-            exit = follow(&polls, log, Follow { update, timeout, stay, output, events_are_data: false }) => exit,
+            exit = follow(client, Follow { update, timeout, stay, output, events_are_data: false }) => exit,
         };
     }
 
     let response = if initialized {
-        report_response(&delays, Replacement::Supersede, log, clock, config, update).await
+        report_response(&delays, Replacement::Supersede, update, client).await
     } else {
-        delays.note(None);
-        note(&format!("update requested. Follow it with: esdb-rollout watch {update}"));
+        delays.note(None, client);
+        client.note(text!("update requested. {}", how_to_follow(update)));
         Ok(())
     };
     if response.is_ok() {
@@ -180,27 +171,23 @@ pub async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Cloc
     }
     if args.output == Output::Json {
         let tracked = Tracked::read(log, clock, update).await?;
-        let mut reader = reader(config);
+        let mut reader = client.reader();
         reader.poll_or_log(&tracked, log, clock).await;
-        ignore_broken_pipe(show_status(&reader.status(&tracked, None, clock), Vec::new(), Output::Json))?;
+        ignore_broken_pipe(print_json(&reader.status(&tracked, None, clock)))?;
     }
     response.map(|()| Exit::Completed)
 }
 
 /// An update with only a window holds its cluster until that opens, whereas a booking would not.
-fn note_window_that_blocks(update: UpdateId, request: &UpdateRequested, now: Timestamp) {
-    let Some(window) = &request.window else { return };
+fn window_that_blocks(update: UpdateId, request: &UpdateRequested, now: Timestamp) -> Option<Text> {
+    let window = request.window.as_ref()?;
     if request.not_before.is_some() || request.supersedes.is_some() || is_open(window, now) {
-        return;
+        return None;
     }
-    let Some(opening) = next_opening(window, now) else { return };
 
-    let booking = UpdateRequested { not_before: Some(opening.timestamp()), ..request.clone() };
-    note(&plain(&format!(
-        "until then, it blocks other updates of {}; to book it instead: `esdb-rollout cancel {update} && {}`",
-        request.cluster,
-        booking.booking_command()
-    )));
+    let booking = UpdateRequested { not_before: Some(next_opening(window, now)?.timestamp()), ..request.clone() };
+    let book = Suggestion::book_instead(update, &booking);
+    Some(text!("until then, it blocks other updates of {}; to book it instead: `{}`", request.cluster.as_str(), book))
 }
 
 /// Refuses a request that a worker would plan too late for its author to correct it, and then reject. Returns the
@@ -209,8 +196,7 @@ async fn check_against_the_cluster<Access: Future<Output = Result<(ClusterHandle
     submission: &Submission,
     commands: &KnownCommands,
     connect: impl FnOnce(ClusterName) -> Access,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
+    client @ Client { log, clock, .. }: Client<'_>,
 ) -> Result<NodeTypes, NotSubmitted> {
     let request = &submission.request;
     if !is_planned_later(request, clock) {
@@ -227,7 +213,7 @@ async fn check_against_the_cluster<Access: Future<Output = Result<(ClusterHandle
         Ok(found) if !found.refusals.is_empty() => return Err(NotSubmitted::Refused(found.refusals)),
         Ok(found) => {
             for PlannedCheck { code, found, remedy, .. } in found.warnings {
-                note(&plain(&format!("warning: {code}: {found}; {}", remedy.unwrap_or_default())));
+                client.note(Text::caution(text!("{code}: {found}; {}", Text::stored(&remedy.unwrap_or_default()))));
             }
         }
         Err(error) => {
@@ -241,7 +227,7 @@ async fn check_against_the_cluster<Access: Future<Output = Result<(ClusterHandle
     Ok(types)
 }
 
-async fn note_unknown_cluster(cluster: &ClusterName, config: &Config, log: &dyn EventLog, clock: &dyn Clock) {
+async fn note_unknown_cluster(cluster: &ClusterName, client @ Client { config, log, clock, .. }: Client<'_>) {
     if config.clusters.is_empty() || config.clusters.contains_key(cluster) {
         return;
     }
@@ -253,6 +239,6 @@ async fn note_unknown_cluster(cluster: &ClusterName, config: &Config, log: &dyn 
         known.join(", ")
     ));
     if let Some(reason) = missing_worker(log, clock, cluster, note).await {
-        note(&format!("{}; {}", reason.found, reason.remedy));
+        client.note(text!("{}; {}", reason.found, Text::stored(&reason.remedy)));
     }
 }

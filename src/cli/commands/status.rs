@@ -1,6 +1,6 @@
 //! `status`: prints the state of a cluster as it is now, and then the status of an update.
 
-pub(crate) mod clusters;
+mod clusters;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -11,34 +11,30 @@ use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::bookings::{notices_among, overwrite_notice};
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
-use crate::app::poll::ClusterClients;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{queued_notices, unassigned_requests};
 use crate::cli::args::output::json_help;
 use crate::cli::args::update::{TypedId, UpdateArgs};
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::{self, default_update};
 use crate::cli::output::display::ShownWait;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{note, note_screen, print, print_screen};
-use crate::cli::output::status::show_status;
-use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::output::print::{note, print};
 use crate::cli::queries::freezes::ActiveFreezes;
-use crate::cli::queries::heard::{ObservedUpdate, observe_with, reader, scheduled_events};
-use crate::cli::queries::kept_nodes::kept_nodes_note;
+use crate::cli::queries::heard::{ObservedUpdate, observe_with, scheduled_events};
 use crate::cli::queries::other_names;
 use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::domain::reason::FROZEN;
 use crate::exit::{self, Exit};
-use crate::ports::{Clock, EventLog};
 use crate::update::History;
 use crate::views::article::status_document;
 use crate::views::notice::Notice;
-use crate::views::screen::{Screen, Text};
+use crate::views::screen::Screen;
 use crate::views::status::Status;
+use crate::views::{Text, text};
 
 /// If the event store has not responded by then, the cluster's state is shown in advance.
 const SLOW_STORE: Duration = Duration::from_secs(1);
@@ -94,27 +90,28 @@ pub struct StatusArgs {
 }
 
 /// Whether `status` names no update and no cluster, although several clusters are configured.
-pub(crate) fn spans_clusters(args: &StatusArgs, config: &Config) -> bool {
+fn spans_clusters(args: &StatusArgs, config: &Config) -> bool {
     args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1
 }
 
-/// Prints the status of an update. Without `clients`, it comes from the event store alone.
-pub async fn execute(
-    args: StatusArgs,
-    config: &Config,
-    clients: Option<&dyn ClusterClients>,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Exit, Failure> {
+/// Prints the status of an update.
+pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, Failure> {
+    let Client { config, log, clock, .. } = client;
+    if args.output == StatusOutput::Table && spans_clusters(&args, config) {
+        Box::pin(clusters::show(client)).await?;
+        let Some(update) = Box::pin(clusters::select(client)).await? else { return Ok(Exit::Usage) };
+        args.id = Some(TypedId::Complete(update));
+    }
+
     let mut id = None;
     if args.id.is_some() || spans_clusters(&args, config) {
         let typed = UpdateArgs { id: args.id.clone(), cluster: args.cluster.clone() };
-        id = Some(named::Selection::new(typed, config, log, clock).await?.update_to_show().await?);
+        id = Some(named::Selection::new(typed, client).await?.update_to_show().await?);
     }
 
-    let clients = if args.output == StatusOutput::Article { None } else { clients };
-    let polls = ClusterPolls { config, clients, clock };
-    let sources = Sources { config, polls, log, clock, output: args.output, has_an_update: AtomicBool::default() };
+    let clients = if args.output == StatusOutput::Article { None } else { client.clients };
+    let sources =
+        Sources { client: Client { clients, ..client }, output: args.output, has_an_update: AtomicBool::default() };
 
     let named = cluster_or_only(args.cluster.as_deref(), config);
     let (named, selection) = match id {
@@ -156,23 +153,18 @@ pub async fn execute(
         StatusOutput::Table => reader.status_for_login(tracked, poll.as_ref(), log, clock).await,
         StatusOutput::Json | StatusOutput::Article => reader.status(tracked, poll.as_ref(), clock),
     };
-    account.add_requests(queued);
+    account.status.add(queued);
 
     match args.output {
         StatusOutput::Table => {
-            // If the freeze is blocking the update, the status already shows the freeze as the reason for waiting.
-            let is_frozen = account.progress.waiting.as_ref().is_some_and(|why| why.code == FROZEN);
-            if !is_frozen {
-                account.add_notes(freezes.lines(clock));
-            }
-
+            freezes.add_to(&mut account, clock);
             let mut notes = scheduled;
             if observed.is_led() {
-                notes.extend(kept_nodes_note(&observed.tracked, log, clock).await);
+                notes.extend(client.kept_nodes(&observed.tracked).await);
             }
-            ignore_broken_pipe(show_status(&account, notes, Output::Table))?;
+            ignore_broken_pipe(client.out.status(account, notes, Output::Table))?;
         }
-        StatusOutput::Json => ignore_broken_pipe(print(&freezes.status_json(&account)?))?,
+        StatusOutput::Json => ignore_broken_pipe(freezes.print_status(&account))?,
         StatusOutput::Article => {
             let document = status_document(&observed.tracked.history, clock.wall());
             let json = serde_json::to_string_pretty(&document).map_err(Failure::other)?;
@@ -184,7 +176,7 @@ pub async fn execute(
     if let Some(cluster) = observed.tracked.cluster()
         && observed.reader.members(&observed.tracked).is_empty()
     {
-        other_names::warn(std::slice::from_ref(cluster), &sources.polls, log).await;
+        other_names::warn(std::slice::from_ref(cluster), sources.client).await;
     }
     Ok(if args.exit_code { Exit::of(observed.tracked.state()).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
@@ -206,14 +198,11 @@ struct Shown {
     observed: ObservedUpdate,
     poll: Option<ClusterPoll>,
     freezes: ActiveFreezes,
-    scheduled: Vec<String>,
+    scheduled: Vec<Text>,
 }
 
 struct Sources<'a> {
-    config: &'a Config,
-    polls: ClusterPolls<'a>,
-    log: &'a dyn EventLog,
-    clock: &'a dyn Clock,
+    client: Client<'a>,
     output: StatusOutput,
     /// Whether the event store has returned an update.
     has_an_update: AtomicBool,
@@ -222,7 +211,7 @@ struct Sources<'a> {
 impl Sources<'_> {
     /// Reads the update, and adds the notices about the cluster's waiting requests to `queued`.
     async fn read<'s>(&self, selection: &'s Selection, queued: &mut Vec<Notice>) -> Result<Found<'s>, Failure> {
-        let Self { log, clock, .. } = *self;
+        let Client { log, clock, .. } = self.client;
         let cluster = match selection {
             Selection::Id(id) => return self.read_update(*id, false).await.map(Found::Update),
             Selection::DefaultOf(cluster) => cluster,
@@ -269,8 +258,8 @@ impl Sources<'_> {
     }
 
     async fn read_update(&self, update: UpdateId, is_latest: bool) -> Result<Box<Shown>, Failure> {
-        let Self { config, log, clock, output, .. } = *self;
-        let reader = if self.polls.clients.is_some() { reader(config).with_the_cluster() } else { reader(config) };
+        let Self { client: client @ Client { log, clock, .. }, output, .. } = *self;
+        let reader = if self.client.clients.is_some() { client.reader().with_the_cluster() } else { client.reader() };
         let observed = Box::pin(observe_with(reader, is_latest, log, clock, update)).await?;
         self.has_an_update.store(true, Ordering::Relaxed);
 
@@ -282,7 +271,7 @@ impl Sources<'_> {
         let freeze_cluster = if output == StatusOutput::Article { None } else { cluster };
         let events_cluster = if output == StatusOutput::Table { cluster } else { None };
         let poll =
-            async { self.polls.poll(observed.tracked.cluster()?, observed.reader.members(&observed.tracked)).await };
+            async { self.client.poll(observed.tracked.cluster()?, observed.reader.members(&observed.tracked)).await };
         let (poll, freezes, scheduled) = tokio::join!(
             poll,
             ActiveFreezes::read(freeze_cluster, log, clock),
@@ -293,35 +282,28 @@ impl Sources<'_> {
 
     /// Having no update is an error only for a cluster that cannot be shown, whose name may be wrong.
     async fn show_without_update(&self, cluster: &ClusterName, bookings: &[Notice]) -> Result<Exit, Failure> {
-        const START: &str = "`esdb-rollout apply` (or `start`, if a standing worker runs)";
-        let freezes = ActiveFreezes::read([cluster], self.log, self.clock).await;
-        for line in freezes.lines(self.clock) {
-            note(&line);
-        }
-
-        if let Some(message) = unknown_cluster(self.log, self.clock, self.config, cluster).await? {
-            return Err(Failure::other(anyhow::anyhow!(message)));
+        let client @ Client { config, log, clock, .. } = self.client;
+        client.note(Screen::of_lines(ActiveFreezes::read([cluster], log, clock).await.lines(clock)));
+        if let Some(message) = unknown_cluster(log, clock, config, cluster).await? {
+            return Err(Failure::new(Exit::Other, message));
         }
         let is_polled = self.show_cluster(Some(cluster), true).await?;
         if self.output == StatusOutput::Table {
-            for line in scheduled_events(self.log, self.clock, [cluster]).await {
-                note(&line);
-            }
+            client.note(scheduled_events(log, clock, [cluster]).await);
         }
 
-        let has_warned = other_names::warn(std::slice::from_ref(cluster), &self.polls, self.log).await;
+        let has_warned = other_names::warn(std::slice::from_ref(cluster), client).await;
         if has_warned || !bookings.is_empty() {
-            bookings.iter().for_each(|booking| note(&booking.advice(self.clock.wall())));
+            client.note(Screen::of_lines(bookings.iter().map(|booking| booking.advice(clock.wall()))));
             note(&format!("{cluster} has run no update yet"));
-            return Ok(Exit::Other);
+        } else if is_polled {
+            client.note(text!("{cluster} has no updates yet; start one with {}", named::how_to_start()));
+        } else {
+            let remedy =
+                text!("check the cluster name and the event store, or start an update with {}", named::how_to_start());
+            return Err(Failure::new(Exit::Other, format!("cluster {cluster} has no updates in this event store"))
+                .with_remedy(remedy));
         }
-        if !is_polled {
-            return Err(Failure::other(anyhow::anyhow!(
-                "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
-                 start an update with {START}"
-            )));
-        }
-        note(&format!("{cluster} has no updates yet; start one with {START}"));
         Ok(Exit::Other)
     }
 
@@ -329,10 +311,10 @@ impl Sources<'_> {
     async fn show_in_advance(&self, cluster: Option<&ClusterName>) -> std::convert::Infallible {
         tokio::time::sleep(SLOW_STORE).await;
         if let Some(name) = cluster
-            && let Some(Ok(mut poller)) = self.polls.poller(name)
+            && let Some(Ok(mut poller)) = self.client.poller(name)
         {
-            let poll = poller.poll(&[], self.clock).await;
-            let status = Status::of(name, Some(poll), &History::default(), self.clock.wall());
+            let poll = poller.poll(&[], self.client.clock).await;
+            let status = Status::of(name, Some(poll), &History::default(), self.client.clock.wall());
             let is_waiting = !self.has_an_update.load(Ordering::Relaxed);
             if is_waiting
                 && status.leader.is_none()
@@ -349,28 +331,20 @@ impl Sources<'_> {
     /// cluster could be polled.
     async fn show_cluster(&self, name: Option<&ClusterName>, is_data: bool) -> Result<bool, Failure> {
         let Some(name) = name else { return Ok(false) };
-        let Some(poll) = self.polls.poll(name, &[]).await else { return Ok(false) };
-        let mut status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
+        let Some(poll) = self.client.poll(name, &[]).await else { return Ok(false) };
+        let mut status = Status::of(name, Some(&poll), &History::default(), self.client.clock.wall());
         // The seeds alone do not show who the members are.
         if !poll.has_a_response() {
             status.members.clear();
         }
 
-        if self.output == StatusOutput::Json {
-            let json = serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?;
-            if is_data {
-                ignore_broken_pipe(print(&json))?
-            } else {
-                note_screen(&Screen::of_lines([Text::quoted(&json)]))
-            }
-            return Ok(true);
-        }
-
         let screen = if poll.has_a_response() { status.screen_with_members() } else { status.screen() };
-        if is_data {
-            ignore_broken_pipe(print_screen(&screen))?
-        } else {
-            note_screen(&screen)
+        let json = serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?;
+        match (self.output == StatusOutput::Json, is_data) {
+            (true, true) => ignore_broken_pipe(print(&json))?,
+            (true, false) => self.client.note(Text::quoted(&json)),
+            (false, true) => ignore_broken_pipe(self.client.out.print(screen))?,
+            (false, false) => self.client.note(screen),
         }
         Ok(true)
     }

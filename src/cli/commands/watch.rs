@@ -8,12 +8,11 @@ use crate::app::failure::Failure;
 use crate::cli::args::output::json_help;
 use crate::cli::args::time::duration;
 use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
+use crate::cli::client::Client;
 use crate::cli::follow::{Follow, follow};
 use crate::cli::named::Selection;
 use crate::cli::output::format::Output;
-use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::exit::{self, Exit};
-use crate::ports::EventLog;
 
 /// Options of `watch`.
 #[derive(Args, Debug)]
@@ -46,8 +45,8 @@ pub struct WatchArgs {
 }
 
 /// Follows an update until it ends or needs attention, and returns its exit code.
-pub async fn execute(args: WatchArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
+pub async fn execute(args: WatchArgs, client: Client<'_>) -> Result<Exit, Failure> {
     let WatchArgs { update, timeout, stay, output } = args;
-    let update = Selection::new(update, polls.config, log, polls.clock).await?.update().await?;
-    follow(polls, log, Follow { update, timeout, stay, output, events_are_data: true }).await
+    let update = Selection::new(update, client).await?.update().await?;
+    follow(client, Follow { update, timeout, stay, output, events_are_data: true }).await
 }

@@ -17,6 +17,7 @@ use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::store::reads::read_history;
 use crate::update::{Activity, History};
+use crate::views::Text;
 use crate::worker::{Commands, StartPoint, Stop, Worker, WorkerError};
 
 /// Runs a worker. The first SIGTERM or SIGINT stops it at a safe point, and the second stops it immediately.
@@ -89,11 +90,11 @@ pub(crate) fn worker_failure(error: WorkerError) -> Failure {
         WorkerError::Store(_) => {
             Failure::unreachable(format!("{error}; check the event store and its user's permissions"))
         }
-        WorkerError::NoHeartbeat(_) => Failure::unreachable(error),
+        WorkerError::NoHeartbeat(_) => Failure::unreachable(error.to_string()),
         WorkerError::NotInitialised | WorkerError::OpenStore(_) | WorkerError::NamesakeAlive(_) => {
-            Failure::usage(error)
+            Failure::usage(Text::stored(&error.to_string()))
         }
-        WorkerError::OtherCluster(_) => Failure::refused(error),
+        WorkerError::OtherCluster(_) => Failure::refused(Text::stored(&error.to_string())),
         WorkerError::Died(_) => Failure::other(anyhow::Error::new(error).context(RESTART_REMEDY)),
     }
 }

@@ -28,7 +28,7 @@ pub(super) fn requester(command: &CliCommand, yes: bool, keyboard: &Keyboard) ->
 
 /// Runs a command that has a [`requester`].
 pub(super) async fn execute(control: &Control<'_>, command: CliCommand) -> Outcome {
-    let select = async |named| Selection::new(named, control.config, control.log, control.clock).await;
+    let select = async |named| Selection::new(named, control.client).await;
     let in_progress = async |named| select(named).await?.update_to_control(ShortId::TheOnly).await;
 
     match command {
@@ -42,12 +42,12 @@ pub(super) async fn execute(control: &Control<'_>, command: CliCommand) -> Outco
             let selection = select(args.update).await?;
             let selected = selection.update_to_control(ShortId::TheOnly).await;
             if let Err(failure) = &selected {
-                other_names::warn_after(failure, &selection, &control.polls()).await;
+                other_names::warn_after(failure, &selection).await;
             }
 
             let update = selected?;
             match control.resume(update).await {
-                Err(failure) => Err(explain_denial(failure, update, &control.polls(), control.log).await),
+                Err(failure) => Err(explain_denial(failure, update, control.client).await),
                 outcome => outcome,
             }
         }

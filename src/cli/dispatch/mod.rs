@@ -2,11 +2,11 @@
 
 mod control;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::io::IsTerminal;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use jiff::tz::TimeZone;
 use tokio::sync::OnceCell;
 
 use crate::app::append::protect_if_new;
@@ -18,11 +18,11 @@ use crate::app::steer::SteeringCommand;
 use crate::app::submit::seen_types;
 use crate::app::validation::KnownCommands;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::args::global::configuration;
-use crate::cli::args::update::TypedId;
+use crate::cli::args::global::overrides;
 use crate::cli::args::worker::WorkerArgs;
+use crate::cli::client::Client;
 use crate::cli::command_line::{CliCommand, CommandLine};
-use crate::cli::commands::apply::notice::Expiry;
+use crate::cli::commands::apply::notifications::Notifications;
 use crate::cli::commands::steer::follow_up;
 use crate::cli::commands::steer::interactive::{Accepted, Control};
 use crate::cli::commands::{
@@ -32,127 +32,144 @@ use crate::cli::commands::{
 use crate::cli::named::Selection;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::log_format::LogFormat;
-use crate::cli::output::print::{form, note};
-use crate::cli::output::status::{expect_offers, expect_questions, run_command};
+use crate::cli::output::print::Printer;
 use crate::cli::output::{console, log_lines};
-use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
-use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::first_write::{confirm, require_consent};
 use crate::cli::queries::moved_booking::{read_submission, refuse_if_outdated};
 use crate::cli::queries::{other_names, permissions};
-use crate::cli::service;
 use crate::cli::wire::write_guard::WriteGuard;
 use crate::cli::wire::{
     Adapters, Fleets, add_clusters, build_worker, client, clients, fleet, fleet_failure, fleet_without_prompt, handle,
     identify_own_machine, load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary,
     worker_without_clusters,
 };
+use crate::cli::{service, signals};
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
-use crate::ec2::{CredentialsExpiry, Ec2Fleet};
 use crate::esdb::EventStoreLog;
 use crate::exit::Exit;
-use crate::notify::{Notifier, Successor, alert_for_bookings, look_out_for_aws};
+use crate::notify::{alert_for_bookings, look_out_for_aws};
 use crate::ports::{Clock, EventLog, SystemClock};
 use crate::runner::Configured;
 use crate::serve::ServeArgs;
 use crate::store::streams::probe_stream;
-use crate::views::screen::Form;
+use crate::views::screen::Screen;
+use crate::views::{Audience, Reader, Suggestion, Tone, text};
 use crate::worker::{ClusterHandle, Worker};
 
 /// How long a stopping worker waits for its pending notifications to be delivered.
 const NOTIFY_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Parses the process's arguments, and returns a future that runs the subcommand. On `--help` or a usage error, prints
+/// Parses the process's arguments, runs the subcommand, and reports its failure. On `--help` or a usage error, prints
 /// the message and exits.
-pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
-    execute(CommandLine::read(), Keyboard::detect())
+pub async fn program() -> Exit {
+    let line = CommandLine::read();
+    let keyboard = Keyboard::detect();
+    let mut out = Printer { audience: audience(&line, keyboard.is_some()) };
+
+    match Box::pin(execute(line, keyboard.as_ref(), &mut out)).await {
+        Ok(exit) => exit,
+        Err(Failure::BrokenPipe) => Exit::Completed,
+        Err(failure) => {
+            let label = text!("{}{}: ", log_lines::mark_of_errors(), Tone::Bad.of("error"));
+            out.note(Screen::from(label).then(failure.screen()));
+            failure.exit()
+        }
+    }
 }
 
-/// Runs a subcommand.
-pub(super) async fn execute(
-    CommandLine { mut global, mut command, yes }: CommandLine,
-    keyboard: Option<Keyboard>,
+/// Who reads the output, as far as that is known without the configuration.
+fn audience(CommandLine { command, typed, .. }: &CommandLine, has_keyboard: bool) -> Audience {
+    // A worker's texts are read elsewhere, and a report is a document.
+    let is_text = !typed.is_output_data && !matches!(command, CliCommand::Worker { .. } | CliCommand::Report(_));
+    let is_brief = is_text && std::io::stdout().is_terminal();
+    Audience {
+        is_brief,
+        options: typed.options.clone(),
+        local_time: is_brief.then(|| SystemClock::start().wall().to_zoned_datetime(TimeZone::system())),
+        ..Audience::of(if has_keyboard && is_brief { Reader::Keyboard } else { Reader::Script })
+    }
+}
+
+async fn execute(
+    CommandLine { mut global, command, yes, .. }: CommandLine,
+    keyboard: Option<&Keyboard>,
+    out: &mut Printer,
 ) -> Result<Exit, Failure> {
-    let requester = keyboard.as_ref().and_then(|keyboard| control::requester(&command, yes, keyboard));
+    signals::handle_as_process_one()?;
+    let requester = keyboard.and_then(|keyboard| control::requester(&command, yes, keyboard));
     start_logging(&command, requester.is_some())?;
-    expect_questions(keyboard.is_some());
 
     // `setup` writes its own file, and a second worker must not start by accident.
     if !matches!(command, CliCommand::Setup(_) | CliCommand::Worker { .. }) {
         global.config = service::fallback_file(&global).or(global.config);
     }
-    let config = &if runs_without_configuration(&command) { Config::default() } else { configuration(&global)? };
+    let config =
+        &if runs_without_configuration(&command) { Config::default() } else { Config::load(&overrides(&global))? };
 
-    let mut clock = SystemClock::start();
-    // A worker's texts are read elsewhere.
-    if form() == Form::Short && !matches!(command, CliCommand::Worker { .. }) {
-        clock = clock.in_zone(jiff::tz::TimeZone::system());
+    // A prefix is looked up among the updates of the configured clusters.
+    out.audience.has_short_ids = !config.clusters.is_empty();
+    // Repeating a `resume` that makes no offer would make none either.
+    let is_plain_resume = matches!(command, CliCommand::Resume(_)) && requester.is_none();
+    if out.audience.is_at_keyboard() && !config.standing_worker && !is_plain_resume {
+        out.audience.reader = Reader::KeyboardWithOffers;
     }
+    let out = &*out;
+    let clock = SystemClock::start().in_zone(out.audience.zone());
+
     // The connection is opened lazily, because some subcommands do not need it.
     let connection = OnceCell::new();
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
-    let polls = ClusterPolls { config, clients: Some(&Adapters), clock: &clock };
-
-    if let CliCommand::Status(args) = &mut command
-        && args.output == status::StatusOutput::Table
-        && status::spans_clusters(args, config)
-    {
-        Box::pin(status::clusters::show(&polls, log().await?)).await?;
-        if form() == Form::Short {
-            let Some(update) = Box::pin(status::clusters::select(&polls, log().await?)).await? else {
-                return Ok(Exit::Usage);
-            };
-            args.id = Some(TypedId::Complete(update));
-        }
-    }
+    let client = async || {
+        Ok::<_, Failure>(Client { config, log: log().await?, clock: &clock, clients: Some(&Adapters), keyboard, out })
+    };
 
     // `status` also works without a quorum, which a node that the update has stopped may be needed for.
     let is_resume = matches!(command, CliCommand::Resume(_));
     let advise = |failure: Failure| match failure.exit() {
-        Exit::Unreachable if is_resume => failure.with_remedy("to see whether a node is down: esdb-rollout status"),
+        Exit::Unreachable if is_resume => {
+            failure.with_remedy(text!("to see whether a node is down: {}", Suggestion::Bare("status")))
+        }
         _ => failure,
     };
 
-    if let Some(keyboard) = &keyboard
+    if let Some(keyboard) = keyboard
         && let Some(asked) = requester
     {
-        let log = log().await?;
-        let control = Control { keyboard, yes, asked: &asked, config, log, clock: &clock, reader: Default::default() };
+        let client = client().await?;
+        let control = Control { keyboard, yes, asked: &asked, client, reader: client.reader().into() };
         let Some(accepted) = Box::pin(control::execute(&control, command)).await.map_err(advise)? else {
             return Ok(Exit::Completed);
         };
-        expect_offers(true);
-        let keyboard = if yes { None } else { Some(keyboard.clone()) };
-        return with_detached_output(run_accepted(accepted, asked, config, keyboard, clock)).await;
+        let client = Client { keyboard: if yes { None } else { Some(keyboard) }, ..client };
+        return with_detached_output(run_accepted(accepted, asked, client, clock.clone())).await;
     }
 
-    let select = async |named| Selection::new(named, config, log().await?, &clock).await;
+    let select = async |named| Selection::new(named, client().await?).await;
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
-        CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
+        CliCommand::Doctor(args) => doctor::run(&args, &global, &clock, out).await,
         CliCommand::Policy(args) => policy::run(&args, config).await,
         CliCommand::Completions(args) => completions::run(&args),
-        CliCommand::Plan(args) => show_plan(args, config, log().await?, clock).await,
+        CliCommand::Plan(args) => show_plan(args, log().await?, client().await?, clock.clone()).await,
         CliCommand::Start(args) => {
             // A session leader, such as the command of `ssh -t`, may be a script.
-            let keyboard = keyboard.as_ref().filter(|keyboard| !keyboard.leads_the_session());
-            let connect = |name| connect(name, config);
-            start::execute(args, connect, keyboard, log().await?, &polls).await
+            let keyboard = keyboard.filter(|keyboard| !keyboard.leads_the_session());
+            start::execute(args, |name| connect(name, config), Client { keyboard, ..client().await? }).await
         }
         CliCommand::Apply(args) => {
-            let adapters = foreground_worker(&args, config, clock).await?;
-            with_detached_output(run_apply(&args, config, keyboard, adapters)).await
+            let prepared = prepare_apply(&args, config, out, clock.clone()).await?;
+            with_detached_output(run_apply(&args, prepared, config, keyboard, out)).await
         }
-        CliCommand::Nodes(args) => nodes::run(&args, config, &clock).await,
-        CliCommand::Status(args) => status::execute(args, config, Some(&Adapters), log().await?, &clock).await,
-        CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
-        CliCommand::History(args) => history::run(args, config, log().await?, &clock).await,
-        CliCommand::List(args) => list::execute(args, config, Some(&Adapters), log().await?, &clock).await,
+        CliCommand::Nodes(args) => nodes::run(&args, config, &clock, out).await,
+        CliCommand::Status(args) => status::execute(args, client().await?).await,
+        CliCommand::Watch(args) => watch::execute(args, client().await?).await,
+        CliCommand::History(args) => history::run(args, client().await?).await,
+        CliCommand::List(args) => list::execute(args, client().await?).await,
         CliCommand::Projections(args) => {
             let projections = store_projections(config)?;
             if matches!(args.command, projections::ProjectionsCommand::Deploy(_)) {
-                require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
+                require_consent(client().await?).await?;
             }
             projections::run(&args, &projections).await
         }
@@ -160,16 +177,14 @@ pub(super) async fn execute(
             steer::execute(&select(args.update).await?, SteeringCommand::Pause, None, args.asked).await
         }
         CliCommand::Resume(args) if args.after_failures => {
-            require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
+            require_consent(client().await?).await?;
             steer::resume_after_failures(args.asked, log().await?, &clock).await
         }
         CliCommand::Resume(args) => {
-            // Repeating this command would make no offer either.
-            expect_offers(false);
             let selection = select(args.update).await.map_err(advise)?;
             let exit = steer::execute(&selection, SteeringCommand::Resume, None, args.asked).await;
             if let Err(failure) = &exit {
-                other_names::warn_after(failure, &selection, &polls).await;
+                other_names::warn_after(failure, &selection).await;
             }
             exit.map_err(advise)
         }
@@ -177,30 +192,30 @@ pub(super) async fn execute(
             steer::execute(&select(args.update).await?, SteeringCommand::Cancel, None, args.asked).await
         }
         CliCommand::Retry(args) => {
-            let instruction = follow_up::retry(&select(args.update).await?, args.asked).await?;
-            follow_up::execute(&instruction, &[], log().await?, &polls).await
+            let selection = select(args.update).await?;
+            follow_up::execute(&follow_up::retry(&selection, args.asked).await?, &[], selection.client).await
         }
         CliCommand::Rollback(args) => {
             let selection = select(args.update).await?;
             let instruction = follow_up::rollback(&selection, args.in_window, args.asked).await?;
-            follow_up::execute(&instruction, &selection.clusters, log().await?, &polls).await
+            follow_up::execute(&instruction, &selection.clusters, selection.client).await
         }
         CliCommand::Approve(args) => {
             steer::execute(&select(args.update).await?, SteeringCommand::Approve, args.answers, args.asked).await
         }
-        CliCommand::Worker { args, serve } => run_worker(&args, &serve, config, clock).await,
-        CliCommand::Init(args) => admin_commands::init(&args, config, keyboard.as_ref(), &clock).await,
-        CliCommand::Grant(args) => admin_commands::grant(&args, config, keyboard.as_ref()).await,
+        CliCommand::Worker { args, serve } => run_worker(&args, &serve, config, clock.clone()).await,
+        CliCommand::Init(args) => admin_commands::init(&args, config, keyboard, &clock).await,
+        CliCommand::Grant(args) => admin_commands::grant(&args, config, keyboard).await,
         CliCommand::Rehearse(args) => rehearse::execute(&args).await,
         CliCommand::Sim(args) => sim::execute(&args).await,
         CliCommand::Freeze(args) => {
-            require_consent(log().await?, config, &Adapters, keyboard.as_ref()).await?;
-            freeze::clock::freeze_and_compare(args, config, log().await?, &clock).await
+            require_consent(client().await?).await?;
+            freeze::clock::freeze_and_compare(args, log().await?, client().await?).await
         }
-        CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
+        CliCommand::Thaw(args) => freeze::thaw(args, client().await?).await,
         CliCommand::Notify(args) => notify::execute(&args, config, &clock).await,
-        CliCommand::Report(args) => report::execute(args, &polls, log().await?).await,
-        CliCommand::Probe(args) => probe_writes(&args, config, keyboard.as_ref(), clock).await,
+        CliCommand::Report(args) => report::execute(args, client().await?).await,
+        CliCommand::Probe(args) => probe_writes(&args, config, keyboard, clock.clone()).await,
     }
 }
 
@@ -238,11 +253,12 @@ async fn connect(name: ClusterName, config: &Config) -> Result<(ClusterHandle, A
 
 async fn show_plan(
     args: plan::PlanArgs,
-    config: &Config,
     log: &EventStoreLog,
+    client: Client<'_>,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
-    let (submission, moved) = Box::pin(read_submission(&args.request, &args.operation, config, log, &clock)).await?;
+    let config = client.config;
+    let (submission, moved) = Box::pin(read_submission(&args.request, &args.operation, client)).await?;
     let spec = &submission.request.spec;
     let name = submission.request.cluster.clone();
     let cluster = plan::cluster_of(&submission, config)?;
@@ -251,11 +267,6 @@ async fn show_plan(
     load_credentials(&fleet).await;
     let own_machine = identify_own_machine(&fleet).await?;
 
-    if spec.probe.is_some()
-        && let Some(warning) = probe_warning(config, &name)
-    {
-        note(&warning);
-    }
     let probed = if spec.probe.is_some() { Some(&name) } else { None };
     let first_writes = async { first_write::warnings(first_writes(log, config, probed).await) };
     let cluster = handle(cluster, fleet.running_on(own_machine))?;
@@ -264,22 +275,22 @@ async fn show_plan(
         refuse_if_outdated(moved, &submission, &seen_types(&cluster, &submission.request).await, log).await?;
     }
 
-    let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
-    let context = plan::PlanContext {
-        target: PlanTarget { cluster: &cluster, neighbours: &neighbours },
-        typed: &typed,
-        commands: KnownCommands::of_client(config),
-        standing_worker: config.standing_worker,
-    };
-    let permission = permissions::check_for_plan(config, &name, log);
-    let shown = plan::show(&args, context, submission, log, permission, first_writes, Arc::new(clock.clone()));
-    let (exit, _) = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock));
-    exit
+    let target = PlanTarget { cluster: &cluster, neighbours: &neighbours };
+    plan::show(
+        &args,
+        submission,
+        target,
+        permissions::check_for_plan(config, &name, log),
+        first_writes,
+        client,
+        Arc::new(clock),
+    )
+    .await
 }
 
 /// The first writes of a command that uses the event store, and may run a probe against the cluster `probed`.
 async fn first_writes(
-    log: &EventStoreLog,
+    log: &dyn EventLog,
     config: &Config,
     probed: Option<&ClusterName>,
 ) -> Result<Vec<FirstWrite>, Failure> {
@@ -292,26 +303,13 @@ async fn first_writes(
     Ok(first_write::of_command(log, &candidates(config, &Adapters), probed, &commands).await?)
 }
 
-/// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.
-fn probe_warning(config: &Config, cluster: &ClusterName) -> Option<String> {
-    let configured = config.clusters.get(cluster)?;
-    if !configured.tls || configured.cluster_dns.is_none() {
-        return None;
-    }
-
-    Some(format!(
-        "warning: if a node's certificate covers only `cluster_dns`, {PROBE_CANNOT_CONNECT}. Its result would look \
-         like a write outage"
-    ))
-}
-
 async fn run_worker(
     args: &WorkerArgs,
     serve: &ServeArgs,
     config: &Config,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
-    let served = serve.access().map_err(Failure::usage)?;
+    let served = serve.access().map_err(Failure::invalid)?;
     let (mut worker, fleets) = build_worker(config, args, clock).await?;
     let guard = Arc::new(WriteGuard::new(worker.log.clone()));
     worker.log = guard.clone();
@@ -378,24 +376,23 @@ async fn with_detached_output(running: impl Future<Output = Result<Exit, Failure
 async fn run_accepted(
     Accepted { update, cluster }: Accepted,
     asked: ByAndWhy,
-    config: &Config,
-    keyboard: Option<Keyboard>,
+    Client { config, keyboard, out, .. }: Client<'_>,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
     let prepare = async {
-        let args = apply::ApplyArgs::offered(update, asked).map_err(Failure::usage)?;
-        let adapters = foreground_worker(&args, config, clock).await?;
-        if let Some(fleet) = adapters.fleets.get(&cluster) {
+        let args = apply::ApplyArgs::offered(update, asked).map_err(Failure::invalid)?;
+        let prepared = prepare_apply(&args, config, out, clock).await?;
+        if let Some(fleet) = prepared.fleets.get(&cluster) {
             load_credentials(fleet).await;
             fleet.check_credentials().await.map_err(fleet_failure)?;
         }
-        Ok((args, adapters))
+        Ok((args, prepared))
     };
-    let (args, adapters) = prepare.await.map_err(|failure: Failure| {
+    let (args, prepared) = prepare.await.map_err(|failure: Failure| {
         let failure = failure.during("the command is stored, but this process cannot run the update");
-        failure.with_remedy(format!("then run: {}", run_command(update)))
+        failure.with_remedy(text!("then run: {}", Suggestion::Run(update)))
     })?;
-    run_apply(&args, config, keyboard, adapters).await
+    run_apply(&args, prepared, config, keyboard, out).await
 }
 
 /// A task of `apply`, and a worker that manages only that task's cluster.
@@ -405,7 +402,12 @@ struct Prepared {
     fleets: Fleets,
 }
 
-async fn foreground_worker(args: &apply::ApplyArgs, config: &Config, clock: SystemClock) -> Result<Prepared, Failure> {
+async fn prepare_apply(
+    args: &apply::ApplyArgs,
+    config: &Config,
+    out: &Printer,
+    clock: SystemClock,
+) -> Result<Prepared, Failure> {
     let worker_args = WorkerArgs {
         name: None,
         max_concurrent_updates: Some(1),
@@ -415,7 +417,7 @@ async fn foreground_worker(args: &apply::ApplyArgs, config: &Config, clock: Syst
         log_format: LogFormat::Text,
     };
     let mut worker = worker_without_clusters(config, &worker_args, clock)?;
-    let task = apply::Task::read(args, config, &worker).await?;
+    let task = apply::Task::read(args, Client { out, ..Client::new(config, &*worker.log, &*worker.clock) }).await?;
     let is_task_cluster = |cluster: &ClusterName| task.cluster() == Some(cluster);
     let fleets = add_clusters(&mut worker, config, worker_args.own_instance, is_task_cluster).await?;
     Ok(Prepared { task, worker, fleets })
@@ -423,66 +425,22 @@ async fn foreground_worker(args: &apply::ApplyArgs, config: &Config, clock: Syst
 
 async fn run_apply(
     args: &apply::ApplyArgs,
-    config: &Config,
-    keyboard: Option<Keyboard>,
     Prepared { task, mut worker, fleets }: Prepared,
+    config: &Config,
+    keyboard: Option<&Keyboard>,
+    out: &Printer,
 ) -> Result<Exit, Failure> {
     let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(config) });
     let mut notify = config.notify.clone();
     if let Some(request) = &args.request.from {
         notify.hide(request);
     }
-    // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
-    // workers are down.
-    let template = Notifier { heartbeat: None, ..notifier(notify, &mut worker)? };
-    let worker_starts = Arc::new(tokio::sync::Notify::new());
-    let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
+    let notifications = Notifications::new(notifier(notify, &mut worker)?);
+    let interrupts = apply::interrupts::listen_with_suspension(notifications.worker_starts.clone().notified_owned())?;
 
-    let mut foreground = apply::Foreground::new(worker, commands.clone(), interrupts.clone());
-    foreground.on_consent = Box::new(move |cluster| commands.allow_writes_to(cluster));
-    foreground.known_commands = KnownCommands::of_client(config);
-    foreground.keyboard = keyboard;
-    foreground.expects_a_worker = config.standing_worker;
-    for name in config.clusters.keys() {
-        if let Some(warning) = probe_warning(config, name) {
-            foreground.probe_warnings.insert(name.clone(), warning);
-        }
-    }
-    foreground.credentials_expiry = Box::new(move |name| credentials_expiry(fleets.get(&name).cloned()).boxed());
-
-    let notifying = Arc::new(Mutex::new(None));
-    let current = notifying.clone();
-    let is_exit_unattended = Arc::new(AtomicBool::new(false));
-    let successor = Successor::None { is_exit_unattended: is_exit_unattended.clone() };
-    foreground.on_worker_start = Box::new(move |worker, cluster| {
-        let notifier = Notifier { writer: worker.writer.clone(), clusters: vec![cluster.clone()], ..template.clone() };
-        let (end, ending) = tokio::sync::watch::channel(false);
-        let mut task = tokio::task::JoinSet::new();
-        task.spawn(notifier.run_until(worker.clusters.clone(), ending, successor.clone()));
-        // This aborts the notifier of the previous worker.
-        *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, task));
-        worker_starts.notify_one();
-    });
-
-    let ended = Box::pin(apply::run_task(task, args, config, &foreground)).await;
-
-    let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
-    if let Some((end, mut notifying)) = notifying {
-        is_exit_unattended.store(interrupts.borrow().is_unattended(), Ordering::Relaxed);
-        end.send_replace(true);
-        apply::await_notifications(notifying.join_next(), &interrupts).await;
-    }
-    ended
-}
-
-/// Returns when a cluster's AWS credentials expire, unless they are renewed. The plan reports a failure to load them.
-async fn credentials_expiry(fleet: Option<Ec2Fleet>) -> Option<Expiry> {
-    let fleet = fleet?;
-    load_credentials(&fleet).await;
-    match fleet.credentials_expiry().await? {
-        CredentialsExpiry::Fixed(at) => Some(Expiry(at)),
-        _ => None,
-    }
+    let foreground = apply::Foreground { worker, commands, interrupts, fleets, notifications: Some(notifications) };
+    let client = Client { keyboard, out, ..Client::new(config, &*foreground.worker.log, &*foreground.worker.clock) };
+    Box::pin(apply::run_task(task, args, &foreground, client)).await
 }
 
 async fn probe_writes(
@@ -503,7 +461,7 @@ async fn probe_writes(
     // Reports in the event store show that a probe has written to the cluster before.
     let has_probed = !cluster.allow_writes && store.read_last(&probe_stream(&name)).await?.is_some();
     let probed = if has_probed { None } else { Some(&name) };
-    for write in first_writes(&store, config, probed).await? {
+    for write in first_writes(&*store, config, probed).await? {
         confirm(&write, config, keyboard).await?;
     }
     protect_if_new(&*store, config, &name).await?;

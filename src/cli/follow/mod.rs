@@ -12,17 +12,14 @@ use tokio::signal::unix::SignalKind;
 use tokio::sync::watch;
 
 use crate::app::failure::Failure;
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::reminder::Reminder;
 use crate::cli::follow::response::without_a_worker;
 use crate::cli::output::display::{UpdateDisplay, silence_line};
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{note, note_screen};
-use crate::cli::output::status::show_status;
-use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::queries::kept_nodes::kept_nodes_note;
+use crate::cli::output::print::note;
 use crate::cli::signals;
-use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::reason::{
@@ -38,11 +35,10 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::status::{Intervals, Predecessor, StatusReader, read_without_leader};
 use crate::store::tracked::Tracked;
 use crate::views::live::LiveFacts;
-use crate::views::plain;
-use crate::views::screen::Screen;
 use crate::views::timeline::log_line;
 use crate::views::trouble::{LiveObservations, UpdateStatus, is_observed};
 use crate::views::why::Why;
+use crate::views::{Suggestion, Text, text};
 use crate::worker::session::{Heartbeats, Options, Session, View};
 
 /// How long to wait for a worker to pick up the update before printing a warning.
@@ -73,15 +69,15 @@ pub struct Follow {
 
 /// Follows an update until it ends or needs attention, prints its final status, and returns its exit code. The final
 /// status of an unfinished update includes a poll of its cluster.
-pub(crate) async fn follow(polls: &ClusterPolls<'_>, log: &dyn EventLog, how: Follow) -> Result<Exit, Failure> {
-    let clock = polls.clock;
+pub(crate) async fn follow(client: Client<'_>, how: Follow) -> Result<Exit, Failure> {
+    let Client { log, clock, .. } = client;
     let mut interrupt = signals::listen(SignalKind::interrupt())?;
     let tracked = Tracked::read(log, clock, how.update).await?;
 
     let heartbeats = Heartbeats::new(None, clock.now());
     let interrupted = OnceLock::new();
     let mut session = Session::new((how.update, tracked.history.clone()), (log, clock), &heartbeats, None);
-    let mut follower = Follower::new(how, tracked, polls.config);
+    let mut follower = Follower::new(how, tracked, client);
     let view = session.view();
 
     let deadline = how.timeout.map(|limit| clock.now().after(limit));
@@ -96,7 +92,7 @@ pub(crate) async fn follow(polls: &ClusterPolls<'_>, log: &dyn EventLog, how: Fo
         never = listen => never,
         ending = session.run(options, || interrupted.get().copied()) => ending,
         never = heartbeats.monitor(log, clock) => match never {},
-        failure = follower.show_changes(view.clone(), log, clock) => return Err(failure),
+        failure = follower.show_changes(view.clone()) => return Err(failure),
     };
 
     let view = view.borrow().clone();
@@ -104,18 +100,18 @@ pub(crate) async fn follow(polls: &ClusterPolls<'_>, log: &dyn EventLog, how: Fo
     if ending == Ending::StoreLost {
         return Err(store_lost(&view, clock));
     }
-    follower.read_at_exit(ending == Ending::NeedsOperator, false, log, clock).await;
-    let poll = polls.for_status(&follower.tracked, &follower.reader).await;
-    let (account, mut notes) = follower.finish(poll.as_ref(), log, clock).await;
+    follower.read_at_exit(ending == Ending::NeedsOperator, false).await;
+    let poll = client.for_status(&follower.tracked, &follower.reader).await;
+    let (account, mut notes) = follower.finish(poll.as_ref()).await;
 
-    let unfinished = format!("the update has not ended; to watch it again: esdb-rollout watch {}", how.update);
+    let unfinished = text!("the update has not ended; to watch it again: {}", Suggestion::Watch(how.update));
     match ending {
         Ending::Interrupted => notes.push(unfinished),
-        Ending::TimedOut => notes.push(format!("--timeout expired, and {unfinished}")),
-        Ending::Unreadable => notes.push(UNREADABLE.to_owned()),
+        Ending::TimedOut => notes.push(text!("--timeout expired, and {}", unfinished)),
+        Ending::Unreadable => notes.push(UNREADABLE.into()),
         _ => {}
     }
-    ignore_broken_pipe(show_status(&account, notes, how.output))?;
+    ignore_broken_pipe(client.out.status(account, notes, how.output))?;
     Ok(Exit::of_ending(ending))
 }
 
@@ -136,7 +132,8 @@ pub(crate) fn store_lost(view: &View, clock: &dyn Clock) -> Failure {
 }
 
 /// Displays what a session reads.
-pub(crate) struct Follower {
+pub(crate) struct Follower<'a> {
+    client: Client<'a>,
     pub tracked: Tracked,
     pub display: UpdateDisplay,
     /// The number of events that have been displayed.
@@ -163,12 +160,13 @@ struct LiveStatus {
     /// `None` with the live display, also while a question replaces it.
     reminder: Option<Reminder>,
     /// What `apply` waits for.
-    waits: Option<watch::Receiver<Vec<String>>>,
+    waits: Option<watch::Receiver<Vec<Text>>>,
 }
 
 impl LiveStatus {
     /// Draws the status as of now, and returns it.
-    fn draw(&mut self, display: UpdateDisplay, tracked: &Tracked, view: &View, clock: &dyn Clock) -> UpdateStatus {
+    fn draw(&mut self, display: UpdateDisplay, tracked: &Tracked, view: &View, client: Client<'_>) -> UpdateStatus {
+        let clock = client.clock;
         let silence = view.outage.as_ref().map(|(since, _)| clock.now().since(*since));
         if let Some(silence) = silence {
             let store_away = &mut self.reader.heard.store_away;
@@ -194,10 +192,10 @@ impl LiveStatus {
         if let Some(reminder) = &mut self.reminder
             && reminder.is_due(tracked.history.next_revision(), clock.now())
         {
-            note_screen(&Screen::of_lines([reminder::line(&account, live.silence.as_deref())]));
+            client.note(reminder::line(&account, live.silence.as_ref()));
         }
         let waits = self.waits.as_ref().map(|waits| waits.borrow().clone()).unwrap_or_default();
-        display.draw_status(&account, &live, &waits);
+        display.draw_status(&account, &live, &waits, client.out);
         account
     }
 
@@ -207,45 +205,47 @@ impl LiveStatus {
         display: UpdateDisplay,
         tracked: &Tracked,
         view: &watch::Receiver<View>,
-        clock: &dyn Clock,
+        client: Client<'_>,
         work: impl Future<Output = T>,
     ) -> T {
         let mut work = std::pin::pin!(work);
         loop {
-            let until_reminder = self.reminder.as_ref().map(|reminder| reminder.time_left(clock.now()));
+            let until_reminder = self.reminder.as_ref().map(|reminder| reminder.time_left(client.clock.now()));
             let interval = until_reminder.unwrap_or_default().max(REDRAW_INTERVAL);
             if let Ok(result) = tokio::time::timeout(interval, &mut work).await {
                 return result;
             }
             if !tracked.is_empty() {
                 let view = view.borrow().clone();
-                self.draw(display, tracked, &view, clock);
+                self.draw(display, tracked, &view, client);
             }
         }
     }
 }
 
-impl Follower {
-    pub fn new(how: Follow, tracked: Tracked, config: &Config) -> Self {
+impl<'a> Follower<'a> {
+    pub fn new(how: Follow, tracked: Tracked, client: Client<'a>) -> Self {
         let display = UpdateDisplay::new(how.output, how.events_are_data);
         let reminder = matches!(display, UpdateDisplay::Lines { .. }).then(Reminder::default);
+        let reader = StatusReader::new(client.config.scope(), INTERVALS).read_by(&client.out.audience);
         Self {
+            client,
             tracked,
             display,
             shown: 0,
             has_outage: false,
-            reader: StatusReader::new(config.scope(), INTERVALS),
+            reader: reader.clone(),
             tests_login: how.output == Output::Table,
             first_polled_at: None,
             reported_wait: None,
             problems: HolderProblems::default(),
-            live: LiveStatus { reminder, ..LiveStatus::default() },
+            live: LiveStatus { reader, reminder, ..LiveStatus::default() },
         }
     }
 
     /// A follower for `apply`, which shows only the events that come after `tracked`.
-    pub fn standby(how: Follow, tracked: Tracked, config: &Config) -> Self {
-        let mut follower = Self::new(how, tracked, config);
+    pub fn standby(how: Follow, tracked: Tracked, client: Client<'a>) -> Self {
+        let mut follower = Self::new(how, tracked, client);
         follower.tests_login = false;
         follower.shown = follower.tracked.history.recorded().len();
         follower.live.is_standby = true;
@@ -253,39 +253,36 @@ impl Follower {
     }
 
     /// Adds these lines to the live display, while they last.
-    pub fn show_waits(&mut self, waits: watch::Receiver<Vec<String>>) {
+    pub fn show_waits(&mut self, waits: watch::Receiver<Vec<Text>>) {
         self.live.waits = Some(waits);
     }
 
     /// Displays each change of `view`. Returns only if stdout fails.
-    pub async fn show_changes(
-        &mut self,
-        mut view: watch::Receiver<View>,
-        log: &dyn EventLog,
-        clock: &dyn Clock,
-    ) -> Failure {
+    pub async fn show_changes(&mut self, mut view: watch::Receiver<View>) -> Failure {
+        let clock = self.client.clock;
         let mut no_worker = NoWorkerWarning { since: clock.now(), reported: self.live.is_standby };
         view.mark_unchanged();
         let newest = view.clone();
 
-        while self.live.redrawing(self.display, &self.tracked, &newest, clock, view.changed()).await.is_ok() {
+        while self.live.redrawing(self.display, &self.tracked, &newest, self.client, view.changed()).await.is_ok() {
             let latest = view.borrow_and_update().clone();
             if let Err(failure) = self.show_events(&latest) {
                 return failure;
             }
-            self.show_state(&latest, &newest, log, clock).await;
+            self.show_state(&latest, &newest).await;
 
             let tracked = &self.tracked;
             let is_explained = self.reader.heard.held_back.as_ref().is_some_and(|why| why.code != NO_WORKER);
             let is_booked = tracked.booking().is_some_and(|booking| booking.request.starts_after(clock.wall()));
             let has_worker = tracked.state().holder.is_some() || is_explained || is_booked || latest.outage.is_some();
             if no_worker.should_report(has_worker, clock.now()) {
-                note(&format!(
+                self.client.note(text!(
                     "no worker has picked up the update after {} s; check that a worker is configured for this event \
-                     store and cluster, or start one: esdb-rollout worker\n{}",
-                    NO_WORKER_WARNING_DELAY.as_secs(),
-                    without_a_worker(tracked.update)
+                     store and cluster, or start one: {}",
+                    NO_WORKER_WARNING_DELAY.as_secs().to_string(),
+                    Suggestion::Bare("worker")
                 ));
+                self.client.note(without_a_worker(tracked.update));
             }
         }
         std::future::pending().await
@@ -298,13 +295,14 @@ impl Follower {
         }
         let history = &self.tracked.history;
         for recorded in history.recorded().iter().skip(self.shown) {
-            self.display.print_event(log_line(recorded, history))?;
+            self.display.print_event(log_line(recorded, history), self.client.out)?;
         }
         self.shown = history.recorded().len();
         Ok(())
     }
 
-    async fn show_state(&mut self, view: &View, newest: &watch::Receiver<View>, log: &dyn EventLog, clock: &dyn Clock) {
+    async fn show_state(&mut self, view: &View, newest: &watch::Receiver<View>) {
+        let client @ Client { log, clock, .. } = self.client;
         self.report_outage_change(view);
 
         let Self { tracked, display, reader, tests_login, first_polled_at, reported_wait, live, .. } = self;
@@ -323,7 +321,7 @@ impl Follower {
                 reader.status_for_login(tracked, None, log, clock).await;
             }
         };
-        live.redrawing(*display, tracked, newest, clock, Box::pin(reading)).await;
+        live.redrawing(*display, tracked, newest, client, Box::pin(reading)).await;
 
         live.reader = reader.clone();
         if live.is_standby {
@@ -333,13 +331,13 @@ impl Follower {
             live.reader.heard.held_back.take_if(|why| !blocks_any_worker.contains(&&*why.code));
         }
         if let Some(message) = ReportedWait::change(reported_wait, &live.reader) {
-            note(&message);
+            client.note(message);
         }
 
         let newest = newest.borrow().clone();
-        let account = live.draw(*display, tracked, &newest, clock);
+        let account = live.draw(*display, tracked, &newest, client);
         if let Some(message) = self.problems.status_change(&account, tracked.state().holder.as_ref(), clock.wall()) {
-            note(&message);
+            client.note(message);
         }
     }
 
@@ -359,13 +357,8 @@ impl Follower {
 
     /// Removes the live display, and reads the final status. With `settles`, it waits until the lease holder is known
     /// to be alive or dead.
-    pub async fn read_at_exit(
-        &mut self,
-        settles: bool,
-        is_left_unattended: bool,
-        log: &dyn EventLog,
-        clock: &dyn Clock,
-    ) {
+    pub async fn read_at_exit(&mut self, settles: bool, is_left_unattended: bool) {
+        let Client { log, clock, .. } = self.client;
         self.display.close();
         // The exit does not wait for an event store that is unavailable.
         if self.has_outage {
@@ -393,22 +386,18 @@ impl Follower {
     }
 
     /// The status as it was last read.
-    pub fn status(&self, clock: &dyn Clock) -> UpdateStatus {
-        self.reader.status(&self.tracked, None, clock)
+    pub fn status(&self) -> UpdateStatus {
+        self.reader.status(&self.tracked, None, self.client.clock)
     }
 
     /// The final status, and its notes.
-    pub async fn finish(
-        &mut self,
-        poll: Option<&ClusterPoll>,
-        log: &dyn EventLog,
-        clock: &dyn Clock,
-    ) -> (UpdateStatus, Vec<String>) {
+    pub async fn finish(&mut self, poll: Option<&ClusterPoll>) -> (UpdateStatus, Vec<Text>) {
+        let Client { log, clock, .. } = self.client;
         if self.tests_login && !self.has_outage {
             self.reader.status_for_login(&self.tracked, poll, log, clock).await;
         }
-        let kept_nodes = if self.has_outage { None } else { kept_nodes_note(&self.tracked, log, clock).await };
-        (self.reader.status(&self.tracked, poll, clock), Vec::from_iter(kept_nodes))
+        let kept_nodes = if self.has_outage { Vec::new() } else { self.client.kept_nodes(&self.tracked).await };
+        (self.reader.status(&self.tracked, poll, clock), kept_nodes)
     }
 }
 
@@ -429,7 +418,7 @@ async fn during_outage(
     read.map(|(_, observed)| observed).unwrap_or_default()
 }
 
-impl Drop for Follower {
+impl Drop for Follower<'_> {
     fn drop(&mut self) {
         self.display.close();
     }
@@ -451,12 +440,7 @@ struct ReportedProblem {
 impl HolderProblems {
     /// Returns a message for a problem that no event records, such as an unresponsive worker. There is one message when
     /// the problem appears, and one when the worker responds again or another worker takes over.
-    fn status_change(
-        &mut self,
-        account: &UpdateStatus,
-        holder: Option<&Holder>,
-        now: jiff::Timestamp,
-    ) -> Option<String> {
+    fn status_change(&mut self, account: &UpdateStatus, holder: Option<&Holder>, now: jiff::Timestamp) -> Option<Text> {
         let problem = account.problem().filter(|problem| is_observed(&problem.code));
         let incarnation = holder.map(|holder| holder.incarnation);
         let previous = self.reported.take();
@@ -473,9 +457,9 @@ impl HolderProblems {
         }
         match holder {
             Some(holder) if incarnation != resolved.incarnation => {
-                Some(plain(&format!("worker {} took over the update", holder.worker)))
+                Some(text!("worker {} took over the update", holder.worker.as_str()))
             }
-            _ => Some("the worker is responding again".to_owned()),
+            _ => Some("the worker is responding again".into()),
         }
     }
 }
@@ -508,7 +492,7 @@ enum ReportedWait {
 
 impl ReportedWait {
     /// Returns a message once for each reason.
-    fn change(reported: &mut Option<Self>, reader: &StatusReader) -> Option<String> {
+    fn change(reported: &mut Option<Self>, reader: &StatusReader) -> Option<Text> {
         let why = reader.heard.held_back.as_ref().filter(|why| ![NO_WORKER, NOT_BEGUN].contains(&&*why.code))?;
         let wait = reader.predecessor().cloned().map_or_else(|| Self::Other(why.clone()), Self::Predecessor);
         if reported.as_ref() == Some(&wait) {
@@ -516,8 +500,10 @@ impl ReportedWait {
         }
         *reported = Some(wait);
 
-        let hint = if why.code == WAITS_FOR_ROOM { "; to see those updates: esdb-rollout list" } else { "" };
-        Some(plain(&why.line()) + hint)
+        if why.code != WAITS_FOR_ROOM {
+            return Some(why.line());
+        }
+        Some(text!("{}; to see those updates: {}", why.line(), Suggestion::Bare("list")))
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
-use crate::views::screen::Text;
+use crate::views::Text;
 use crate::views::trouble::UpdateStatus;
 
 /// CircleCI and Travis CI allow ten minutes without output.
@@ -40,10 +40,10 @@ impl Reminder {
 }
 
 /// `outage` says that the event store cannot be read, so that the status is out of date.
-pub(super) fn line(account: &UpdateStatus, outage: Option<&str>) -> Text {
+pub(super) fn line(account: &UpdateStatus, outage: Option<&Text>) -> Text {
     let cause = match (outage, &account.progress.waiting) {
         (Some(outage), _) => Text::from(outage),
-        (None, Some(why)) => why.text(),
+        (None, Some(why)) => why.sentence(),
         (None, None) => Text::from("no worker is running the update"),
     };
     Text::from("no new event: ").then(cause)
@@ -55,6 +55,7 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
+    use crate::cli::client::Client;
     use crate::cli::follow::{Follow, Follower};
     use crate::cli::output::format::Output;
     use crate::codec::encode_admission;
@@ -86,10 +87,10 @@ mod tests {
         let config = crate::config::Config::parse("x.toml".as_ref(), file).unwrap();
         let how = Follow { update, timeout: None, stay: false, output: Output::Table, events_are_data: false };
         let tracked = Tracked::read(&*rig.log, &*rig.clock, update).await.unwrap();
-        let mut follower = Follower::standby(how, tracked, &config);
-        follower.read_at_exit(false, false, &*rig.log, &*rig.clock).await;
+        let mut follower = Follower::standby(how, tracked, Client::new(&config, &*rig.log, &*rig.clock));
+        follower.read_at_exit(false, false).await;
 
-        let shown = line(&follower.status(&*rig.clock), None).to_string();
+        let shown = line(&follower.status(), None).to_string();
         assert!(shown.starts_with("no new event: ") && shown.contains(&format!("behind update {ahead}")), "{shown}");
     }
 

@@ -8,12 +8,9 @@ use crate::app::response::{await_response, rejection};
 use crate::app::submit::NotSubmitted;
 use crate::app::unfinished::{Replacement, unfinished_update};
 use crate::app::waiting_requests::update_ahead;
+use crate::cli::client::Client;
 use crate::cli::output::busy;
-use crate::cli::output::print::{form, note};
-use crate::cli::output::status::{as_typed, run_command};
-use crate::cli::output::terminal::shown_id;
-use crate::cli::queries::heard::reader;
-use crate::config::Config;
+use crate::cli::output::print::note;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::{
     BAD_REQUEST, CLUSTER_BUSY, FAILURES_IN_A_ROW, NO_WORKER, NOT_BEFORE, NOT_BEGUN, WAITS_FOR_ROOM,
@@ -22,10 +19,10 @@ use crate::event::{Reason, UpdateRequested};
 use crate::ports::{Clock, EventLog};
 use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
-use crate::views::plain;
 use crate::views::plan::with_nearest_size;
-use crate::views::screen::Form;
+use crate::views::screen::Screen;
 use crate::views::why::Why;
+use crate::views::{Suggestion, Text, text};
 
 /// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
 /// preflight checks take a few seconds.
@@ -41,21 +38,19 @@ const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Delays {
     /// Its start time, or its first window.
     pub start: Option<String>,
-    pub freeze: Option<String>,
+    pub freeze: Option<Text>,
 }
 
 impl Delays {
     /// Prints them. A request that waits for the updates of other clusters, or for a review, cannot be promised a time.
-    pub fn note(&self, wait_reason: Option<&Why>) {
+    pub fn note(&self, wait_reason: Option<&Why>, client: Client<'_>) {
         let is_queued = wait_reason.is_some_and(|why| why.code == WAITS_FOR_ROOM || why.code == FAILURES_IN_A_ROW);
         match &self.start {
             Some(_) if is_queued => note("the update cannot start while it is queued, even if its time has come"),
             Some(start) => note(start),
             None => {}
         }
-        if let Some(freeze) = &self.freeze {
-            note(freeze);
-        }
+        client.note(Screen::of_lines(&self.freeze));
     }
 }
 
@@ -67,13 +62,12 @@ impl Delays {
 pub(crate) async fn report_response(
     delays: &Delays,
     replacement: Replacement,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
     update: UpdateId,
+    client: Client<'_>,
 ) -> Result<(), Failure> {
+    let Client { log, clock, .. } = client;
     let mut remaining = RESPONSE_TIMEOUT;
-    let mut reader = reader(config);
+    let mut reader = client.reader();
     let (tracked, wait_reason) = loop {
         // A queued request gets no response. The reason for the wait is in other streams.
         let timeout = remaining.min(QUEUE_CHECK_INTERVAL);
@@ -82,9 +76,12 @@ pub(crate) async fn report_response(
             Ok(tracked) => tracked,
             Err(_) if !remaining.is_zero() => continue,
             Err(error) => {
-                delays.note(None);
+                delays.note(None, client);
                 let follow = how_to_follow(update);
-                note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
+                client.note(text!(
+                    "update requested, but cannot check whether a worker picked it up: {error}. {}",
+                    follow
+                ));
                 return Ok(());
             }
         };
@@ -107,30 +104,26 @@ pub(crate) async fn report_response(
         return Err(rejected(&tracked, reasons, replacement, log, clock).await);
     }
     if let Some(warning) = Box::pin(update_ahead_warning(&tracked, log, clock)).await {
-        note(&format!("update requested, but no worker has responded\n{warning}"));
+        note("update requested, but no worker has responded");
+        client.note(warning);
         return Ok(());
     }
-    delays.note(wait_reason.as_ref());
+    delays.note(wait_reason.as_ref(), client);
     if let Some(booking) = tracked.booking()
         && booking.request.starts_after(clock.wall())
         && wait_reason.as_ref().is_none_or(|why| why.code == NOT_BEFORE)
     {
-        note(&plain(&format!(
-            "booked: {}. To cancel it: esdb-rollout cancel {update}",
-            tracked.progress(clock).what()
-        )));
-        if let Some(remedy) = wait_reason.and_then(|why| why.remedy) {
-            note(&plain(&format!("WARNING: {remedy}")));
-        }
+        client.note(text!("booked: {}. To cancel it: {}", tracked.progress(clock).what(), Suggestion::Cancel(update)));
+        client.note(Screen::of_lines(wait_reason.and_then(|why| why.remedy).map(Text::warning)));
         return Ok(());
     }
-    let waiting = describe_wait(&tracked, &reader, wait_reason, clock);
-    note(&describe_response(update, &tracked, waiting));
+    let waiting = describe_wait(&tracked, &reader, wait_reason, client);
+    client.note(describe_response(&tracked, waiting));
     Ok(())
 }
 
 /// Names the update for which a worker would reject a request that none has responded to.
-pub(crate) async fn update_ahead_warning(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Option<String> {
+pub(crate) async fn update_ahead_warning(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Option<Screen> {
     // The request is stored, so a failure to read other streams is not an error.
     let ahead = update_ahead(tracked, log, clock).await.inspect_err(|error| {
         tracing::debug!(%error, "cannot determine whether another update is ahead");
@@ -140,16 +133,15 @@ pub(crate) async fn update_ahead_warning(tracked: &Tracked, log: &dyn EventLog, 
     let other = ahead.update;
     let progress = ahead.progress(clock);
     let owner = progress.by.as_ref().map_or("the".to_owned(), |by| format!("{by}'s"));
-    let lines = [
-        format!(
-            "WARNING: {owner} {} ({}) is ahead of it. Until that has ended, a worker would reject this request.",
+    Some(Screen::of_lines([
+        Text::warning(text!(
+            "{owner} {} ({}) is ahead of it. Until that has ended, a worker would reject this request.",
             progress.what(),
-            shown_id(other)
-        ),
-        format!("Next: esdb-rollout status {other}"),
-        format!("Or: to withdraw this request: esdb-rollout cancel {}", tracked.update),
-    ];
-    Some(lines.map(|line| plain(&line)).join("\n"))
+            other
+        )),
+        text!("Next: {}", Suggestion::Status(other)),
+        text!("Or: to withdraw this request: {}", Suggestion::Cancel(tracked.update)),
+    ]))
 }
 
 /// Says what a request without a plan waits for. A `wait_reason` from other streams takes precedence over its own.
@@ -157,57 +149,52 @@ fn describe_wait(
     tracked: &Tracked,
     reader: &StatusReader,
     wait_reason: Option<Why>,
-    clock: &dyn Clock,
-) -> Option<String> {
-    let overview = as_typed(&reader.status(tracked, None, clock)).progress;
+    client: Client<'_>,
+) -> Option<Text> {
     if tracked.state().plan.is_some() {
         return None;
     }
 
+    let overview = reader.status(tracked, None, client.clock).progress;
     let state = overview.state().word();
-    let omits_code = form() == Form::Short && wait_reason.is_none() && overview.is_wait_routine();
+    let omits_code = client.is_brief() && wait_reason.is_none() && overview.is_wait_routine();
     let why = wait_reason.or(overview.waiting)?;
-    let reason = plain(&if omits_code { why.sentence() } else { why.progress() });
+    let reason = if omits_code { why.sentence() } else { why.progress() };
     // The reason for a start time already names the state.
-    if why.code == NOT_BEFORE { Some(reason) } else { Some(format!("{state}: {reason}")) }
+    if why.code == NOT_BEFORE { Some(reason) } else { Some(text!("{state}: {}", reason)) }
 }
 
-fn describe_response(update: UpdateId, tracked: &Tracked, waiting: Option<String>) -> String {
-    let follow = how_to_follow(update);
-    match (&tracked.state().holder, waiting) {
-        (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
-        (Some(holder), Some(waiting)) => {
-            format!("worker {} picked up the update, which is {waiting}. {follow}", holder.worker)
+fn describe_response(tracked: &Tracked, waiting: Option<Text>) -> Vec<Text> {
+    let follow = how_to_follow(tracked.update);
+    match (tracked.state().holder.as_ref().map(|holder| &holder.worker), waiting) {
+        (Some(worker), None) => vec![text!("worker {worker} picked up the update. {}", follow)],
+        (Some(worker), Some(waiting)) => {
+            vec![text!("worker {worker} picked up the update, which is {}. {}", waiting, follow)]
         }
-        (None, Some(waiting)) => format!("update requested and {waiting}. {follow}"),
-        (None, None) => format!("update requested. {follow}\n{}", without_a_worker(update)),
+        (None, Some(waiting)) => vec![text!("update requested and {}. {}", waiting, follow)],
+        (None, None) => vec![text!("update requested. {}", follow), without_a_worker(tracked.update)],
     }
 }
 
-fn how_to_follow(update: UpdateId) -> String {
-    format!("Follow it with: esdb-rollout watch {update}")
+pub(crate) fn how_to_follow(update: UpdateId) -> Text {
+    text!("Follow it with: {}", Suggestion::Watch(update))
 }
 
 /// Says why an update will not start at once. Returns `false` instead if a worker rejects it.
-pub(crate) async fn announce_after_response(
-    delays: &Delays,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
-    update: UpdateId,
-) -> bool {
+pub(crate) async fn announce_after_response(delays: &Delays, update: UpdateId, client: Client<'_>) -> bool {
+    let Client { log, clock, .. } = client;
     match await_response(log, clock, update, RESPONSE_TIMEOUT).await {
         Ok(tracked) if rejection(tracked.state()).is_some() => return false,
         Ok(tracked) => match Box::pin(update_ahead_warning(&tracked, log, clock)).await {
-            Some(warning) => note(&warning),
+            Some(warning) => client.note(warning),
             None => {
-                let mut reader = reader(config);
+                let mut reader = client.reader();
                 reader.poll_or_log(&tracked, log, clock).await;
-                delays.note(reader.heard.held_back.as_ref());
+                delays.note(reader.heard.held_back.as_ref(), client);
             }
         },
         // Following the update reports a read error.
-        Err(_) => delays.note(None),
+        Err(_) => delays.note(None, client),
     }
     true
 }
@@ -221,13 +208,13 @@ async fn rejected(
     clock: &dyn Clock,
 ) -> Failure {
     let request = tracked.state().request.as_ref();
-    let context = format!("update {} was rejected", tracked.update);
+    let context = text!("update {} was rejected", tracked.update);
     if let ([only], Some(UpdateRequested { cluster, .. })) = (reasons, request)
         && only.code == CLUSTER_BUSY
         // The stored reason is the fallback if the other update has just ended, or cannot be read.
         && let Ok(Some(other)) = Box::pin(unfinished_update(log, clock, cluster)).await
     {
-        let busy = busy::refusal(cluster, &other, &[], replacement, clock);
+        let busy = busy::refusal(cluster, &other, Vec::new(), replacement, clock);
         // A log needs the code. At a terminal, a second id would be taken for the other update's.
         return if std::io::stderr().is_terminal() { busy } else { busy.during(CLUSTER_BUSY).during(context) };
     }
@@ -253,10 +240,10 @@ pub(crate) fn not_submitted(error: NotSubmitted, request: &UpdateRequested) -> F
 pub(crate) fn refusal(reasons: &[Reason], request: Option<&UpdateRequested>) -> Failure {
     let types = request.map(UpdateRequested::types_to_try).unwrap_or_default();
     let lines = reasons.iter().map(|reason| with_nearest_size(reason, types.iter().cloned()).to_string());
-    Failure::refused(Vec::from_iter(lines).join("\n"))
+    Failure::refused(Screen::of_lines(lines.map(|line| Text::stored(&line))))
 }
 
 /// The hint to show when no worker has responded to a request or command.
-pub(crate) fn without_a_worker(update: UpdateId) -> String {
-    format!("Without a standing worker, run it with: {}", run_command(update))
+pub(crate) fn without_a_worker(update: UpdateId) -> Text {
+    text!("Without a standing worker, run it with: {}", Suggestion::Run(update))
 }

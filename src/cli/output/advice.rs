@@ -5,7 +5,7 @@ use std::path::Path;
 use crate::app::access::{Need, Streams, describe, join_the_operators};
 use crate::codec::access::Method;
 use crate::config::{Config, DEFAULT_FILE, Overrides, without_password};
-use crate::views::{plain, quoted};
+use crate::views::{Suggestion, Text, plain, quoted, text};
 
 /// The group that would help. Only admins can read the default ACL, so it is not known whether there is one.
 pub(crate) const ADMITTED_GROUP: &str =
@@ -68,48 +68,52 @@ impl Denial<'_> {
     }
 
     /// The admin's command, or what the admin must do instead.
-    pub fn fix(&self, config: &Config) -> String {
+    pub fn fix(&self, config: &Config) -> Text {
+        self.fix_between("", config)
+    }
+
+    fn fix_between(&self, quote: &str, config: &Config) -> Text {
         if self.is_no_operator() {
-            return plain(&join_the_operators(self.user));
+            return join_the_operators(self.user).into();
         }
         if !self.includes_new_streams() {
-            return init_command(self.user, config);
+            return text!("{quote}{}{quote}", init_command(self.user, config));
         }
 
         // A team's own deployment of the default ACL would undo the grant.
         let grant = grant_command(self.user, config);
-        plain(&format!("add user `{}` to {ADMITTED_GROUP}, or else run once: {grant}", self.user))
+        text!("add user `{}` to {ADMITTED_GROUP}, or else run once: {quote}{}{quote}", self.user, grant)
     }
 
-    pub fn remedy(&self, config: &Config) -> String {
-        let fix = self.fix(config);
+    pub fn remedy(&self, config: &Config) -> Text {
+        let fix = self.fix_between("`", config);
         if self.is_no_operator() {
             fix
         } else if self.includes_new_streams() {
-            format!("an admin must {fix}")
+            text!("an admin must {}", fix)
         } else {
-            format!("an admin must run once: {fix}")
+            text!("an admin must run once: {}", fix)
         }
     }
 
     /// The summary, followed by the remedy.
-    pub fn explain(&self, config: &Config) -> String {
-        format!("{}; {}", self.summary(), self.remedy(config))
+    pub fn explain(&self, config: &Config) -> Text {
+        text!("{}; {}", self.summary(), self.remedy(config))
     }
 }
 
 /// The command that adds a user to the ACLs of single streams, or to the stream policies.
-pub(crate) fn init_command(user: &str, config: &Config) -> String {
+pub(crate) fn init_command(user: &str, config: &Config) -> Suggestion {
     let separator = if user.starts_with('-') { '=' } else { ' ' };
-    plain(&format!("esdb-rollout init --worker-user{separator}{} {}", quoted(user), options(config)))
+    Suggestion::Shell(format!("esdb-rollout init --worker-user{separator}{} {}", quoted(user), options(config)))
 }
 
 /// The command that also adds a user to the default ACL.
-pub(crate) fn grant_command(user: &str, config: &Config) -> String {
+pub(crate) fn grant_command(user: &str, config: &Config) -> Suggestion {
     let name = quoted(user);
     let options = options(config);
     let arguments = if user.starts_with('-') { format!("{options} -- {name}") } else { format!("{name} {options}") };
-    plain(&format!("esdb-rollout grant {arguments}"))
+    Suggestion::Shell(format!("esdb-rollout grant {arguments}"))
 }
 
 /// The options with which an admin reaches the same event store as this process.
@@ -121,7 +125,7 @@ fn options(config: &Config) -> String {
     if let Some(store) = &config.store
         && connection_without_options(config).as_ref() != Some(&store.connection)
     {
-        options.push_str(&format!(" --store {}", quoted(&without_password(&store.connection).replace("…@", ""))));
+        options.push_str(&format!(" --store {}", quoted(&without_login(&store.connection))));
     }
     options
 }
@@ -130,4 +134,9 @@ fn options(config: &Config) -> String {
 fn connection_without_options(config: &Config) -> Option<String> {
     let config = Config::load(&Overrides { file: config.file.clone(), ..Overrides::default() }).ok()?;
     config.store.map(|store| store.connection)
+}
+
+/// A connection string for a printed command.
+pub(crate) fn without_login(connection: &str) -> String {
+    without_password(connection).replace("…@", "")
 }

@@ -1,44 +1,43 @@
 //! Explains that a request was refused because its cluster has an unfinished update.
 
-use super::status::run_command;
-use super::terminal::shown_id;
 use crate::app::failure::Failure;
 use crate::app::unfinished::{Replacement, only_needs_to_end};
 use crate::domain::ids::ClusterName;
 use crate::ports::Clock;
 use crate::store::tracked::Tracked;
-use crate::views::plain;
 use crate::views::progress::Progress;
 use crate::views::update_state::UpdateState;
+use crate::views::{Suggestion, Text, text};
 
 /// The `other` update and its state, any `details`, and the next command.
 pub(crate) fn refusal(
     cluster: &ClusterName,
     other: &Tracked,
-    details: &[String],
+    details: Vec<Text>,
     replacement: Replacement,
     clock: &dyn Clock,
 ) -> Failure {
-    let id = shown_id(other.update);
+    let id = other.update;
     let progress = other.progress(clock);
     let owner = progress.by.as_ref().map_or("the".to_owned(), |by| format!("{by}'s"));
-    let mut lines = vec![format!("{cluster} is busy: {owner} {} {} ({id})", progress.what(), state(other, &progress))];
-    lines.extend(other.scheduled_start(clock).map(|start| format!("That update starts {start}.")));
-    lines.extend_from_slice(details);
+    let mut lines = vec![text!("{cluster} is busy: {owner} {} {} ({})", progress.what(), state(other, &progress), id)];
+    lines.extend(other.scheduled_start(clock).map(|start| text!("That update starts {start}.")));
+    lines.extend(details);
 
     if only_needs_to_end(other) {
-        lines.push("Nothing was changed.".to_owned());
-        lines.push(format!("Next: finish the cancellation: {}", run_command(other.update)));
+        lines.push("Nothing was changed.".into());
+        lines.push(text!("Next: finish the cancellation: {}", Suggestion::Run(id)));
     } else {
-        lines.push(format!("Nothing was changed. {}", how_to_replace(other, &id, replacement)));
-        lines.push(format!("Next: esdb-rollout status {id}"));
+        lines.push(text!("Nothing was changed. {}", how_to_replace(other, replacement)));
+        lines.push(text!("Next: {}", Suggestion::Status(id)));
     }
-    Failure::refused(Vec::from_iter(lines.iter().map(|line| plain(line))).join("\n"))
+    Failure::refused(lines)
 }
 
-fn how_to_replace(other: &Tracked, id: &str, replacement: Replacement) -> String {
+fn how_to_replace(other: &Tracked, replacement: Replacement) -> Text {
+    let cancel = Suggestion::Cancel(other.update);
     if replacement == Replacement::CancelFirst {
-        return format!("To replace it, run `esdb-rollout cancel {id}`, and then repeat this command.");
+        return text!("To replace it, run `{}`, and then repeat this command.", cancel);
     }
 
     // Only one replacement can be pending.
@@ -46,9 +45,9 @@ fn how_to_replace(other: &Tracked, id: &str, replacement: Replacement) -> String
         && let Some(request) = &other.state().request
         && let Some(old) = request.supersedes
     {
-        return format!("To replace it, run `esdb-rollout cancel {id}`, and then add --supersede {}.", shown_id(old));
+        return text!("To replace it, run `{}`, and then add --supersede {}.", cancel, old);
     }
-    format!("--supersede {id} would cancel that update.")
+    text!("--supersede {} would cancel that update.", other.update)
 }
 
 fn state(other: &Tracked, progress: &Progress) -> String {

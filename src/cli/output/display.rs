@@ -6,15 +6,13 @@ use std::time::Duration;
 use indicatif::ProgressDrawTarget;
 
 use crate::app::failure::Failure;
+use crate::cli::output::console;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{note, note_screen, print_screen};
-use crate::cli::output::status::as_typed;
-use crate::cli::output::{console, terminal};
+use crate::cli::output::print::{PLAIN, Printer, note};
 use crate::store::tracked::Tracked;
 use crate::views::live::LiveFacts;
-use crate::views::screen::{Screen, Text};
-use crate::views::short_seconds;
 use crate::views::trouble::UpdateStatus;
+use crate::views::{Text, short_seconds, text};
 
 #[derive(Clone, Copy)]
 pub(crate) enum UpdateDisplay {
@@ -33,21 +31,21 @@ impl UpdateDisplay {
         }
     }
 
-    pub fn print_event(self, line: Text) -> Result<(), Failure> {
+    pub fn print_event(self, line: Text, out: &Printer) -> Result<(), Failure> {
         match self {
             Self::Live => {}
-            Self::Lines { data: true } => print_screen(&Screen::of_lines([line]))?,
-            Self::Lines { data: false } => note_screen(&Screen::of_lines([line])),
+            Self::Lines { data: true } => out.print(line)?,
+            Self::Lines { data: false } => out.note(line),
         }
         Ok(())
     }
 
     /// Draws the status, and below it what this process `waits` for.
-    pub fn draw_status(self, account: &UpdateStatus, live: &LiveFacts, waits: &[String]) {
+    pub fn draw_status(self, account: &UpdateStatus, live: &LiveFacts, waits: &[Text], out: &Printer) {
         if let Self::Live = self {
-            let mut screen = as_typed(account).live_screen(live);
-            screen.push_all(waits.iter().map(String::as_str));
-            console::draw_live(terminal::fit_screen(&screen, &std::io::stderr()));
+            let mut screen = account.live_screen(live);
+            screen.push_all(waits);
+            out.draw(screen);
         }
     }
 
@@ -66,7 +64,7 @@ impl ShownWait {
     pub fn new(message: &str) -> Self {
         let display = UpdateDisplay::new(Output::Table, false);
         match display {
-            UpdateDisplay::Live => console::draw_live(terminal::fit(message, &std::io::stderr())),
+            UpdateDisplay::Live => PLAIN.draw(message),
             UpdateDisplay::Lines { .. } => note(message),
         }
         Self(display)
@@ -80,14 +78,14 @@ impl Drop for ShownWait {
 }
 
 /// Says since when the event store has been unreadable, and which node may be down.
-pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Timestamp) -> String {
-    let since = now.checked_sub(silence).unwrap_or(now).strftime("%H:%M:%S UTC");
+pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Timestamp) -> Text {
+    let since = Text::time_as(now.checked_sub(silence).unwrap_or(now), "%T %Z");
     let lasted = short_seconds(silence.as_secs_f64().floor());
-    let line = format!("the event store has been unreadable since {since} ({lasted}), so this status is out of date");
+    let line = text!("the event store has been unreadable since {} ({lasted}), so this status is out of date", since);
     let update = tracked.history.update();
     match update.current_node() {
         Some(current) if !update.spec().operation.leaves_the_node_serving() => {
-            format!("{line}; {} may be down", current.node)
+            line.then(format!("; {} may be down", current.node))
         }
         Some(_) | None => line,
     }

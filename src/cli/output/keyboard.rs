@@ -13,7 +13,7 @@ use rustix::termios::{LocalModes, OptionalActions, QueueSelector, tcflush, tcget
 use tokio::sync::oneshot;
 
 use crate::cli::output::console;
-use crate::cli::output::print::{note, note_screen};
+use crate::cli::output::print::{Printer, note};
 use crate::views::screen::Screen;
 
 /// The time limit of a question that its command can succeed without. A shell may hold the rest of a pasted block, which
@@ -115,23 +115,29 @@ impl Keyboard {
     }
 
     /// Asks a question without whose `yes` the command fails. A session leader may be a script, so it waits less long.
-    pub async fn confirm(&self, context: &Screen, question: &str) -> Consent {
+    pub async fn confirm(&self, out: &Printer, context: Screen, question: &str) -> Consent {
         let limit = if self.leads_the_session() { OFFER_LIMIT } else { CONFIRMATION_LIMIT };
-        self.ask_within(limit, context, question, "nothing is changed").await
+        self.ask_within(limit, || out.note(context), question, "nothing is changed").await
     }
 
     /// Asks a question that the command can succeed without. `if_unanswered` announces what it does then.
-    pub async fn offer(&self, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
-        self.ask_within(OFFER_LIMIT, context, question, if_unanswered).await
+    pub async fn offer(&self, out: &Printer, context: Screen, question: &str, if_unanswered: &str) -> Consent {
+        self.ask_within(OFFER_LIMIT, || out.note(context), question, if_unanswered).await
     }
 
-    /// Prints `context` and the time limit, and asks. Prints nothing if input is pending.
-    async fn ask_within(&self, limit: Duration, context: &Screen, question: &str, if_unanswered: &str) -> Consent {
+    /// Prints the context and the time limit, and asks. Prints nothing if input is pending.
+    async fn ask_within(
+        &self,
+        limit: Duration,
+        show_context: impl FnOnce(),
+        question: &str,
+        if_unanswered: &str,
+    ) -> Consent {
         if !self.is_idle() {
             return Consent::Unanswered;
         }
 
-        note_screen(context);
+        show_context();
         note(&format!("Without an answer in {}, {if_unanswered}.", in_words(limit)));
         loop {
             match tokio::time::timeout(limit, self.ask_once(question)).await {

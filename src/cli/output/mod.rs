@@ -10,6 +10,4 @@ pub(super) mod log_format;
 pub mod log_lines;
 pub(super) mod node_check;
 pub(super) mod print;
-pub(super) mod printed_commands;
-pub(super) mod status;
 pub(super) mod terminal;

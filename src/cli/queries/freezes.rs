@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::app::failure::Failure;
-use crate::cli::output::print::note;
+use crate::cli::output::print::{print_json, warn};
 use crate::domain::ids::ClusterName;
+use crate::domain::reason::FROZEN;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::tracked::concurrently;
-use crate::views::plain;
 use crate::views::trouble::UpdateStatus;
+use crate::views::{Text, text};
 use crate::worker::{Freeze, frozen};
 
 /// The change freezes that are in effect, by cluster.
@@ -46,18 +47,34 @@ impl ActiveFreezes {
     }
 
     /// Formats one line per frozen cluster.
-    pub fn lines(&self, clock: &dyn Clock) -> impl Iterator<Item = String> {
-        let told = |(cluster, freeze): (_, &Freeze)| freeze.told_in(clock.zone(), cluster, clock.wall());
-        self.0.iter().map(told).map(|told| plain(&format!("FROZEN: {told}")))
+    pub fn lines(&self, clock: &dyn Clock) -> impl Iterator<Item = Text> {
+        let told = |(cluster, freeze): (_, &Freeze)| freeze.told(cluster, clock.wall());
+        self.0.iter().map(told).map(|told| text!("FROZEN: {}", told))
     }
 
-    /// Formats an update's status as one line of JSON, with a `frozen` field if its cluster is frozen.
-    pub fn status_json(&self, account: &UpdateStatus) -> Result<String, Failure> {
+    /// Adds the freeze of its cluster to a status: as the reason for its wait if it is that, and otherwise as a note.
+    pub fn add_to(&self, account: &mut UpdateStatus, clock: &dyn Clock) {
+        let progress = &mut account.progress;
+        match &mut progress.waiting {
+            Some(why) if why.code == FROZEN => {
+                // The worker's sentence is in UTC, and names the end that the freeze had then.
+                if progress.worker.is_some()
+                    && let Some((cluster, freeze)) = self.0.first_key_value()
+                {
+                    why.detail = freeze.told(cluster, clock.wall());
+                }
+            }
+            Some(_) | None => account.add_notes(self.lines(clock)),
+        }
+    }
+
+    /// Prints an update's status as one line of JSON, with a `frozen` field if its cluster is frozen.
+    pub fn print_status(&self, account: &UpdateStatus) -> Result<(), Failure> {
         let frozen = account.progress.cluster.as_ref().and_then(|cluster| self.0.get(cluster));
-        serde_json::to_string(&StatusJson { account, frozen }).map_err(Failure::other)
+        print_json(&StatusJson { account, frozen })
     }
 }
 
 pub(crate) fn warn_unreadable(cluster: &ClusterName, error: &ReadError) {
-    note(&plain(&format!("warning: cannot check whether {cluster} is frozen: {error}")));
+    warn(&format!("cannot check whether {cluster} is frozen: {error}"));
 }

@@ -1,27 +1,15 @@
 //! Reads an update for a command that shows it, also while the event store has no leader.
 
 use crate::app::failure::Failure;
-use crate::config::Config;
+use crate::cli::client::Client;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, StoreProbe};
-use crate::store::status::{Intervals, StatusReader, read_without_leader};
+use crate::store::status::{StatusReader, read_without_leader};
 use crate::store::tracked::{Tracked, concurrently};
 use crate::views::trouble::{LiveObservations, UpdateStatus};
-use crate::views::{plain, short_seconds};
+use crate::views::{Text, short_seconds, text};
 use crate::worker::events_of_aws;
-
-/// A reader for a command that reads once.
-pub(crate) fn reader(config: &Config) -> StatusReader {
-    StatusReader::new(config.scope(), Intervals::default())
-}
-
-/// Reads the status of an update that a command has just acted on. That takes seconds if its worker seems unresponsive.
-pub(crate) async fn read_status(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> StatusReader {
-    let mut reader = StatusReader::default();
-    reader.read_or_log(tracked, log, clock).await;
-    reader
-}
 
 /// An update, with the reader that has read its status.
 pub struct ObservedUpdate {
@@ -69,13 +57,8 @@ fn leader_problem(nodes: &StoreProbe, heard: &LiveObservations, failure: &Failur
 
 /// Reads an update and its observations from the event store's leader. If there has been no leader for longer than an
 /// election takes, reads them from the remaining nodes.
-pub async fn observe(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
-    update: UpdateId,
-) -> Result<ObservedUpdate, Failure> {
-    observe_with(reader(config), false, log, clock, update).await
+pub async fn observe(update: UpdateId, client: Client<'_>) -> Result<ObservedUpdate, Failure> {
+    observe_with(client.reader(), false, client.log, client.clock, update).await
 }
 
 /// The same with the caller's reader. `is_latest` says that the cluster has admitted no later update.
@@ -120,7 +103,7 @@ pub(crate) async fn scheduled_events(
     log: &dyn EventLog,
     clock: &dyn Clock,
     clusters: impl IntoIterator<Item = &ClusterName>,
-) -> Vec<String> {
+) -> Vec<Text> {
     let now = clock.wall();
     let read = |cluster| async move { (cluster, events_of_aws(log, cluster, now).await) };
     let reads = clusters.into_iter().map(read).collect();
@@ -131,7 +114,7 @@ pub(crate) async fn scheduled_events(
             Ok(events) => lines.extend(events.iter().map(|event| {
                 let what = event.what(now);
                 let command = event.command(cluster);
-                plain(&format!("{cluster}: {what}; to do so at a time of your choice: {command}"))
+                text!("{cluster}: {what}; to do so at a time of your choice: {}", command)
             })),
             Err(error) => tracing::debug!(%error, "cannot read the EC2 scheduled events"),
         }

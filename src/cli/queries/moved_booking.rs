@@ -7,9 +7,9 @@ use crate::app::request::Submission;
 use crate::app::request_differences::differences_with_conditions;
 use crate::cli::args::operation::OperationArgs;
 use crate::cli::args::request::RequestArgs;
+use crate::cli::client::Client;
 use crate::cli::named;
 use crate::cli::output::print::note;
-use crate::config::Config;
 use crate::domain::ids::NodeTypes;
 use crate::event::UpdateRequested;
 use crate::plan::Waiver;
@@ -17,17 +17,16 @@ use crate::ports::{Clock, EventLog};
 use crate::store::summaries::admitted_since;
 use crate::store::tracked::Tracked;
 use crate::update::admission::LaterChanges;
-use crate::views::plain;
+use crate::views::{Suggestion, Text, plain, text};
 
 /// Returns the submission, and the booking that it only moves.
 pub(crate) async fn read_submission(
     args: &RequestArgs,
     operation: &OperationArgs,
-    config: &Config,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
+    client: Client<'_>,
 ) -> Result<(Submission, Option<Tracked>), Failure> {
-    let Some(superseded) = named::superseded(args, config, log, clock).await? else {
+    let Client { config, log, clock, .. } = client;
+    let Some(superseded) = named::superseded(args, client).await? else {
         return Ok((operation.request(args, None, config)?, None));
     };
 
@@ -60,14 +59,13 @@ fn movable(old: &Tracked, clock: &dyn Clock) -> Result<Submission, Failure> {
     let Some(booking) = old.booking() else {
         let found =
             format!("update {id} cannot be moved, because it is no waiting booking ({})", progress.state_word());
-        return Err(Failure::refused(found).with_remedy("to see the bookings: esdb-rollout list"));
+        return Err(Failure::refused(found).with_remedy(text!("to see the bookings: {}", Suggestion::Bare("list"))));
     };
 
     if booking.is_missed(clock.wall()) {
         let found = format!("update {id} cannot be moved, because it has missed its limit");
-        return Err(
-            Failure::refused(found).with_remedy(format!("to book it again: `{}`", booking.renewal(id, clock.wall())))
-        );
+        return Err(Failure::refused(found)
+            .with_remedy(text!("to book it again: `{}`", Suggestion::book_instead(id, &booking.again(clock.wall())))));
     }
 
     let waivers = old.state().waivers.iter().map(Waiver::repeated).collect();
@@ -85,14 +83,14 @@ pub(crate) async fn refuse_if_outdated(
     let admitted = admitted_since(log, &booking.request.cluster, old.state().request_order).await?;
     let changes = LaterChanges::new(old.as_recent(), &admitted);
     match changes.and_then(|changes| changes.refusal(types)) {
-        Some(reason) => Err(not_moved(reason.found, old, moved)),
+        Some(reason) => Err(not_moved(reason.found.into(), old, moved)),
         None => Ok(()),
     }
 }
 
-fn not_moved(found: String, old: &Tracked, moved: &Submission) -> Failure {
-    let commands = format!("esdb-rollout cancel {} && {}", old.update, moved.request.booking_command());
-    Failure::refused(found).with_remedy(format!("to do it on purpose: `{commands}`")).during("nothing was moved")
+fn not_moved(found: Text, old: &Tracked, moved: &Submission) -> Failure {
+    let commands = Suggestion::book_instead(old.update, &moved.request);
+    Failure::refused(found).with_remedy(text!("to do it on purpose: `{}`", commands)).during("nothing was moved")
 }
 
 /// A request with an operation keeps nothing of the booking that it replaces.

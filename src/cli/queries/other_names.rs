@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::cluster_polls::ClusterPolls;
 use crate::app::failure::Failure;
 use crate::app::submit::gossiped_members;
+use crate::cli::client::Client;
 use crate::cli::named::Selection;
-use crate::cli::output::print::note;
 use crate::cli::wire::handle_without_prompt;
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
@@ -16,24 +15,24 @@ use crate::plan::{PlannedName, other_names};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::names::{latest_planned, planned_names};
 use crate::store::tracked::concurrently;
-use crate::views::{plain, quoted};
+use crate::views::{Suggestion, Text, text};
 use crate::worker::{ClusterHandle, Neighbours, survey_members};
 
 /// Enough for one survey of a cluster in which a node hangs.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Warns for each of these configured clusters whose name has no plan. Returns whether it printed a warning.
-pub(crate) async fn warn(clusters: &[ClusterName], polls: &ClusterPolls<'_>, log: &dyn EventLog) -> bool {
-    let Some(clients) = polls.clients else { return false };
-    let configured = Vec::from_iter(clusters.iter().filter(|name| polls.config.clusters.contains_key(name)).cloned());
-    let connect = |name: ClusterName| handle_without_prompt(&polls.config.clusters[&name], clients);
-    Box::pin(warn_with(&configured, connect, log, polls.clock)).await
+pub(crate) async fn warn(clusters: &[ClusterName], client: Client<'_>) -> bool {
+    let Some(clients) = client.clients else { return false };
+    let configured = Vec::from_iter(clusters.iter().filter(|name| client.config.clusters.contains_key(name)).cloned());
+    let connect = |name: ClusterName| handle_without_prompt(&client.config.clusters[&name], clients);
+    Box::pin(warn_with(&configured, connect, client)).await
 }
 
 /// Like [`warn`], if a command without an ID has failed to select an update.
-pub(crate) async fn warn_after(failure: &Failure, selection: &Selection<'_>, polls: &ClusterPolls<'_>) {
+pub(crate) async fn warn_after(failure: &Failure, selection: &Selection<'_>) {
     if failure.exit() == Exit::Usage && !selection.has_id() {
-        warn(&selection.clusters, polls, selection.log).await;
+        warn(&selection.clusters, selection.client).await;
     }
 }
 
@@ -41,15 +40,14 @@ pub(crate) async fn warn_after(failure: &Failure, selection: &Selection<'_>, pol
 pub(crate) async fn warn_with<Access: Future<Output = Result<ClusterHandle, Failure>>>(
     clusters: &[ClusterName],
     connect: impl Fn(ClusterName) -> Access,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
+    client: Client<'_>,
 ) -> bool {
-    let warnings = match warnings(clusters, connect, log, clock).await {
+    let warnings = match warnings(clusters, connect, client.log, client.clock).await {
         Ok(warnings) => warnings,
-        Err(error) => vec![format!("cannot check whether the cluster has another name: {error}")],
+        Err(error) => vec![text!("cannot check whether the cluster has another name: {error}")],
     };
     for warning in &warnings {
-        note(&plain(&format!("warning: {warning}")));
+        client.note(Text::caution(warning));
     }
     !warnings.is_empty()
 }
@@ -59,7 +57,7 @@ async fn warnings<Access: Future<Output = Result<ClusterHandle, Failure>>>(
     connect: impl Fn(ClusterName) -> Access,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<Vec<String>, ReadError> {
+) -> Result<Vec<Text>, ReadError> {
     let mut unplanned = Vec::new();
     for cluster in clusters {
         if latest_planned(log, clock, cluster).await?.is_none() {
@@ -87,10 +85,10 @@ async fn compare(
     cluster: &ClusterName,
     access: impl Future<Output = Result<ClusterHandle, Failure>>,
     names: &[PlannedName],
-) -> Vec<String> {
+) -> Vec<Text> {
     let handle = match access.await {
         Ok(handle) => handle,
-        Err(error) => return vec![format!("cannot check whether {cluster} has another name: {error}")],
+        Err(error) => return vec![text!("cannot check whether {cluster} has another name: {error}")],
     };
 
     // The other clusters of an event store usually have other addresses, and then cost no call to EC2.
@@ -102,13 +100,13 @@ async fn compare(
     let members = survey.map(|survey| survey.members).unwrap_or_default();
     if members.is_empty() {
         let name = &candidate.name;
-        return vec![format!(
+        return vec![text!(
             "{cluster} may be another name of {name}, which has the same addresses, but its instances cannot be \
-             compared from here; to see the updates of {name}: `esdb-rollout status --cluster {}`",
-            quoted(name.as_str())
+             compared from here; to see the updates of {name}: `{}`",
+            Suggestion::StatusOf(name.clone())
         )];
     }
 
     let others = other_names(Some(cluster), &members, names);
-    others.iter().map(|other| format!("{other}; {}", other.remedy(cluster))).collect()
+    others.iter().map(|other| text!("{other}; {}", Text::stored(&other.remedy(cluster)))).collect()
 }

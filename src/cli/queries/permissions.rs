@@ -6,7 +6,7 @@ use crate::app::access::{Need, check};
 use crate::app::failure::Failure;
 use crate::app::poll::store_terms;
 use crate::cli::output::advice::Denial;
-use crate::cli::output::print::note;
+use crate::cli::output::print::warn;
 use crate::cli::wire::{Adapters, credentials};
 use crate::codec::access::Method;
 use crate::config::Config;
@@ -116,7 +116,7 @@ pub(crate) async fn check_for_plan(config: &Config, cluster: &ClusterName, log: 
     if problem.blocks_updates && !config.standing_worker {
         return Some(refusal(problem.found, problem.remedy));
     }
-    note(&format!("warning: {}", problem.text()));
+    warn(&problem.text().to_string());
     None
 }
 
@@ -137,7 +137,7 @@ pub(crate) async fn check_first_write(config: &Config, cluster: &ClusterName, lo
     if !denial.blocks_updates() {
         denial.method = Some(Method::StreamAcls);
     }
-    Some(refusal(denial.summary(), denial.remedy(&config)))
+    Some(refusal(denial.summary(), denial.remedy(&config).to_string()))
 }
 
 fn refusal(found: String, remedy: String) -> Reason {

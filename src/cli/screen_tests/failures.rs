@@ -5,11 +5,10 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::{START, TERMINAL, account, events_in, history, recorded, sold_out, status_screen, until};
+use super::{START, TERMINAL, account, events_in, history, in_a_pipe, recorded, sold_out, status_screen, until};
 use crate::cli::commands::list;
 use crate::domain::ids::UpdateId;
 use crate::report;
-use crate::views::screen::Form;
 use crate::views::trouble::{LaterUpdates, LiveObservations, UpdateStatus};
 
 const RELEASES: [&str; 9] =
@@ -52,7 +51,7 @@ fn polled(events: &[Value], down: &[&str]) -> UpdateStatus {
 }
 
 fn terminal_and_pipe(account: &UpdateStatus) -> String {
-    format!("{}\n\n=== in a pipe ===\n{account}", TERMINAL.screen(&status_screen(account)))
+    format!("{}\n\n=== in a pipe ===\n{}", TERMINAL.screen(&status_screen(account)), in_a_pipe(account))
 }
 
 /// The text of a terminal without its line breaks, that of a pipe, and the report up to its table of events.
@@ -67,7 +66,7 @@ fn outputs(events: &[Value], down: &[&str]) -> [String; 3] {
 #[test]
 fn each_kind_of_failure() {
     insta::assert_snapshot!("task", terminal_and_pipe(&polled(&failed_task("041cec58"), &[])));
-    insta::assert_snapshot!("sold_out", sold_out().to_string());
+    insta::assert_snapshot!("sold_out", in_a_pipe(&sold_out()));
     insta::assert_snapshot!("canary", terminal_and_pipe(&polled(&failed_canary(), &[])));
     insta::assert_snapshot!("other", terminal_and_pipe(&polled(&recorded("data-lost"), &[])));
 
@@ -197,7 +196,7 @@ fn a_data_loss_outlasts_a_retry_that_has_skipped_its_node() {
     assert!(text.contains("LOST ITS DATA") && text.contains("find out why the data volume"), "{text}");
     assert!(!text.contains("esdb-rollout retry"), "{text}");
 
-    let listed = list::screen(&[account], &[], Form::Short, START).to_string();
+    let listed = list::screen(&[account], &[], true, START).to_string();
     assert!(listed.contains("LOST ITS DATA") && listed.contains("--waive earlierDataLoss"), "{listed}");
 }
 

@@ -21,9 +21,6 @@ const REVIEW_DATA_LOSS =
   'check that every node has its volume mounted, also after a start (findmnt, /etc/fstab). Then choose “New update”, ' +
   'and waive earlierDataLoss in its plan. A resize to the current type changes no node';
 
-/** A cluster's headline, without the name that starts it. */
-export const withoutName = (/** @type {string} */ headline) => headline.slice(headline.indexOf(': ') + 2);
-
 /** A cluster in a few words: what it needs most urgently, or else the state of its update, or else its headline. */
 function shortStatus(/** @type {Clusters} */ seen, /** @type {Cluster} */ cluster) {
   const [first, ...others] = cluster.needsOperator ?? [];
@@ -32,8 +29,7 @@ function shortStatus(/** @type {Clusters} */ seen, /** @type {Cluster} */ cluste
   if (first) return first.title.replaceAll('`', '') + (others.length > 0 ? `, and ${others.length} more` : '');
   if (cluster.trouble) return 'its updates cannot be read';
   if (update) return `update ${stateWord(update)}`;
-  if (!cluster.headline) return 'loading…';
-  return withoutName(cluster.headline).replace(/ nodes? in service, leader .*/, ' in service');
+  return cluster.brief ?? 'loading…';
 }
 
 /** The selector. Without a `current` cluster, it is the way back from a wrong address. */

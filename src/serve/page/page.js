@@ -7,7 +7,7 @@ import { actionButton, describeFreeze } from './actions.js';
 import { linkTo, readAddress } from './address.js';
 import { copyable } from './advice.js';
 import { messageOf, NoResponse, Refused, read } from './api.js';
-import { hasStepsInBanner, requestedGate, showAlerts, showSelector, tabTitle, withoutName } from './attention.js';
+import { hasStepsInBanner, requestedGate, showAlerts, showSelector, tabTitle } from './attention.js';
 import { openConfirmation, refreshConfirmation } from './confirm.js';
 import { $, dialog, el, show } from './dom.js';
 import { openForm } from './form.js';
@@ -40,8 +40,8 @@ let pollError = '';
 const polls = { started: 0, used: 0 };
 
 function showHeading(/** @type {View} */ { seen, cluster }) {
-  const { name, headline, frozen, update } = cluster;
-  const status = !isLoading(seen) && headline && `${name}${isLost() ? ', last seen' : ''}: ${withoutName(headline)}`;
+  const { name, summary, frozen, update } = cluster;
+  const status = !isLoading(seen) && summary && `${name}${isLost() ? ', last seen' : ''}: ${summary}`;
   const mayStart = seen.mayPlan && !isLoading(seen) && (!update || hasEnded(update));
   const buttons = [
     mayStart && actionButton({ action: 'start', cluster: name }, 'New update'),

@@ -113,7 +113,8 @@ export type Freeze = Author & { until: string };
 
 export type Cluster = {
   name: string;
-  headline?: string;
+  summary?: string;
+  brief?: string;
   trouble: string | null;
   attention?: 'alert' | 'approval';
   needsOperator?: AttentionItem[];

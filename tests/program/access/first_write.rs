@@ -24,7 +24,7 @@ fn ops_resizes_a_cluster_and_leaves_it_restricted_and_a_colleague_takes_over() {
     let forged = json!({ "method": "defaultAcl", "clusters": ["prod"] });
     assert_eq!(append_as_app(&fixture, "updateWorkerAccess", "AccessRestricted", &forged), "201");
     let before = events(&fixture);
-    shell(&fixture, DOCTOR, 0, &["the first write will restrict the updates of prod", "0 warnings"]);
+    shell(&fixture, DOCTOR, 0, &["the first write will restrict the updates of prod", "All checks passed."]);
     assert_eq!(events(&fixture), before);
 
     // Its process is killed with a voter down.

@@ -12,7 +12,8 @@ use crate::support::{VERSION, config};
 fn screen(shown: &str, start: &str) -> String {
     let from = shown.rfind(start).unwrap_or_else(|| panic!("no {start:?} in:\n{shown}"));
     let mut text = shown[from..shown.rfind('\n').unwrap()].replace('\r', "");
-    for (varying, name) in [(r"\b[0-9a-f]{8}\b", "ID"), (r"\b(\d+m)?[\d.]+s\b", "TIME"), (r"just now|\w+ ago", "WHEN")]
+    for (varying, name) in
+        [(r"\b[0-9a-f]{8}\b(-[-0-9a-f]{27})?", "ID"), (r"\b(\d+m)?[\d.]+s\b", "TIME"), (r"just now|\w+ ago", "WHEN")]
     {
         text = Regex::new(varying).unwrap().replace_all(&text, name).into_owned();
     }

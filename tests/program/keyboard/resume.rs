@@ -81,7 +81,7 @@ fn silence_and_what_may_be_a_script_resume_without_running() {
     // Like the command of `ssh -t`, it leads its session.
     terminal.fixture.run_ok(&["pause"]);
     let shown = terminal.types("script -qec 'exec esdb-rollout resume' /dev/null\n").until(&[CONFIRM]);
-    assert_shows(&shown, &["Resumed: ", RUN_HERE]);
+    assert_shows(&shown, &["the command is stored", RUN_HERE]);
     terminal.types("no\n").exits(0);
     assert_eq!(terminal.resumptions(), 3);
 

@@ -143,7 +143,10 @@ impl Running {
     async fn status_at(&self, code: &str) -> UpdateStatus {
         let mut last = String::new();
         for _ in 0..1200 {
-            if let Ok(read) = observe(&*self.rig.log, &*self.rig.clock, &config(), self.rig.update).await {
+            if let Ok(read) =
+                observe(self.rig.update, esdb_rollout::cli::Client::new(&config(), &*self.rig.log, &*self.rig.clock))
+                    .await
+            {
                 let status = read.status(&*self.rig.clock);
                 let current = status.progress.waiting.as_ref().map_or(status.progress.verdict.name(), |why| &why.code);
                 if current == code {

@@ -1,7 +1,7 @@
 //! What the exit codes of `apply` and `watch` promise about the cluster.
 
 use esdb_rollout::cli::watch::{self as watch_command, WatchArgs};
-use esdb_rollout::cli::{ClusterPolls, Output, capture_output};
+use esdb_rollout::cli::{Client, Output, capture_output};
 use esdb_rollout::cli::{TypedId, UpdateArgs};
 use esdb_rollout::domain::ids::StreamName;
 use esdb_rollout::lifecycle::state::End;
@@ -191,13 +191,7 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     let watch = async || {
         let update = UpdateArgs { id: Some(TypedId::Complete(*update)), cluster: None };
         let args = WatchArgs { update, timeout: None, stay: false, output: Output::Json };
-        watch_command::execute(
-            args,
-            &ClusterPolls { config: &Config::default(), clients: None, clock: &**clock },
-            &**log,
-        )
-        .await
-        .unwrap()
+        watch_command::execute(args, Client::new(&Config::default(), &**log, &**clock)).await.unwrap()
     };
     assert_eq!(watch().await, Exit::Waiting);
 

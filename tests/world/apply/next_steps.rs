@@ -4,7 +4,7 @@ use esdb_rollout::ClusterClients;
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::status::{StatusArgs, StatusOutput};
 use esdb_rollout::cli::watch::WatchArgs;
-use esdb_rollout::cli::{ClusterPolls, Output, TypedId, UpdateArgs, status, take_captured_stdout, watch as watching};
+use esdb_rollout::cli::{Client, Output, TypedId, UpdateArgs, status, take_captured_stdout, watch as watching};
 use esdb_rollout::config::Cluster;
 use esdb_rollout::domain::cluster::View;
 use esdb_rollout::domain::ids::Address;
@@ -41,7 +41,12 @@ async fn status_through(admin: Arc<dyn ClusterAdmin>, rig: &Rig, update: UpdateI
     let id = Some(TypedId::Complete(update));
     let args = StatusArgs { id, cluster: None, output: StatusOutput::Table, exit_code: false };
     take_captured_stdout();
-    status::execute(args, &config_of(rig), Some(&Clients(admin)), &*rig.log, &*rig.clock).await.unwrap();
+    status::execute(
+        args,
+        Client { clients: Some(&Clients(admin)), ..Client::new(&config_of(rig), &*rig.log, &*rig.clock) },
+    )
+    .await
+    .unwrap();
     take_captured_stdout()
 }
 
@@ -54,9 +59,9 @@ async fn outputs(rig: &Rig, update: UpdateId) -> [String; 2] {
     let shown = status_of(rig, update).await;
     let update = UpdateArgs { id: Some(TypedId::Complete(update)), cluster: None };
     let args = WatchArgs { update, timeout: Some(Duration::from_secs(120)), stay: false, output: Output::Table };
-    let polls =
-        ClusterPolls { config: &config_of(rig), clients: Some(&Clients(rig.admin.clone())), clock: &*rig.clock };
-    watching::execute(args, &polls, &*rig.log).await.unwrap();
+    let config = config_of(rig);
+    let client = Client { clients: Some(&Clients(rig.admin.clone())), ..Client::new(&config, &*rig.log, &*rig.clock) };
+    watching::execute(args, client).await.unwrap();
 
     // The events precede the status, and quote the stored remedy.
     let watched = take_captured_stdout();

@@ -100,11 +100,11 @@ async fn a_rollback_is_offered_for_a_dead_voter_only_if_it_was_resized() {
 
         let shown = fixture.later_status().await;
         assert_eq!(&*actions(&shown), expected, "{shown}");
-        assert!(!shown.only_needs_apply(), "{shown}");
+        assert!(!shown.only_needs_apply, "{shown}");
 
         if is_resized {
             fixture.rig.append(RollbackRequested::default().into(), 1).await;
-            assert!(fixture.status().await.only_needs_apply());
+            assert!(fixture.status().await.only_needs_apply);
             assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
             assert!(world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.large")));
         }

@@ -3,12 +3,13 @@
 use super::*;
 
 /// From top to bottom. A module may import from its own row and from the later ones.
-const ROWS: [&[&str]; 10] = [
+const ROWS: [&[&str]; 11] = [
     &["dispatch"],
     &["command_line"],
     &["commands"],
     &["follow"],
     &["named", "queries"],
+    &["client"],
     &["wire"],
     &["service", "signals"],
     &["args"],

@@ -66,6 +66,8 @@ fn violations(files: &[(String, syn::File)], core: &[syn::File]) -> Vec<Violatio
                     Some(imported) if imported > own_rank => {
                         report(usage.line, format!("`{path}` belongs to a higher layer"));
                     }
+                    // The macro `text!` expands in other crates, which see only the root.
+                    None if path.starts_with("TextBuilder") => {}
                     None if !OUTSIDE.contains(&path.split("::").next().unwrap()) => {
                         report(usage.line, format!("import `{path}` from its layer, and not from the root"));
                     }

@@ -1,5 +1,6 @@
 //! Alerts about members that are down, although the update did not stop them.
 
+use esdb_rollout::cli::Client;
 use esdb_rollout::cli::heard::observe;
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::instance::InstanceState;
@@ -218,7 +219,7 @@ async fn status_does_not_date_an_outage_by_the_last_heartbeat() {
     let lost = Instant::now();
     sleep(AT_ONCE).await;
 
-    let status = observe(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
+    let status = observe(rig.update, Client::new(&Config::default(), &*rig.log, &*rig.clock)).await.unwrap();
     let error = status.require_leader().unwrap_err();
     assert!(status.reader.heard.store_away.unwrap() <= lost.elapsed().as_secs_f64(), "{error}");
     assert_eq!(status.status(&*rig.clock).trouble.unwrap().why.code, "storeAway");

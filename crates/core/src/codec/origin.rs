@@ -55,6 +55,7 @@ fn read_parts(parts: &Value) -> Option<Origin> {
     let origin = Origin {
         login: text("login"),
         user: text("user"),
+        sudo_user: text("sudoUser"),
         uid: parts["uid"].as_u64().and_then(|uid| uid.try_into().ok()),
         host: text("host"),
         commit: text("commit"),

@@ -12,6 +12,9 @@ pub struct Origin {
     /// The variable `USER`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// The variable `SUDO_USER`: who has run the process as `user`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sudo_user: Option<String>,
     /// The numeric user ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub uid: Option<u32>,
@@ -28,6 +31,6 @@ pub struct Origin {
 impl Origin {
     /// The name of the person or service that acted.
     pub fn actor(&self) -> Option<&str> {
-        self.token_owner.as_deref().or(self.user.as_deref())
+        self.token_owner.as_deref().or(self.sudo_user.as_deref()).or(self.user.as_deref())
     }
 }

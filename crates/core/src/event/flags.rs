@@ -7,17 +7,11 @@ use crate::event::{Gate, Operation, Spec, UpdateRequested, Window};
 impl UpdateRequested {
     /// The command that plans the same change with the same safeguards, and asks first.
     pub fn apply_command(&self) -> String {
-        self.command("apply").0
+        format!("esdb-rollout apply{}", self.options())
     }
 
-    /// The command that books the same change for the same time.
-    pub fn booking_command(&self) -> String {
-        let mut line = self.command("start");
-        line.option("not-before", self.not_before);
-        line.0
-    }
-
-    fn command(&self, subcommand: &str) -> Line {
+    /// The options of `apply` for the same change, each after a space.
+    pub fn options(&self) -> String {
         let Self {
             cluster,
             spec,
@@ -46,7 +40,7 @@ impl UpdateRequested {
         let gates = gates.iter().flatten().filter(|gate| **gate != Gate::DataUnknown);
         let max_write_gap = probe.and_then(|probe| probe.max_write_gap_seconds);
 
-        let mut line = Line(format!("esdb-rollout {subcommand}"));
+        let mut line = Line(String::new());
         line.option("cluster", Some(cluster));
         line.operation(operation);
         line.option("target-type", target_instance_type.as_ref());
@@ -67,7 +61,7 @@ impl UpdateRequested {
         line.list("only-from", only_from.iter().flatten().map(InstanceType::as_str));
         line.option("start-within", start_within_seconds.map(duration_value));
         line.option("why", why.as_ref());
-        line
+        line.0
     }
 }
 

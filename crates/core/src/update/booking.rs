@@ -122,19 +122,14 @@ impl<'a> Booking<'a> {
         ))
     }
 
-    /// The command that books the same change again. A start time that has passed would be refused, so it only waits.
-    pub fn command(&self, now: Timestamp) -> String {
+    /// The request that books the same change again. A start time that has passed would be refused, so it only waits.
+    pub fn again(&self, now: Timestamp) -> UpdateRequested {
         let mut request = self.request.clone();
         if !request.starts_after(now) {
             request.not_before = None;
             request.spec.start_within_seconds.get_or_insert(DEFAULT_LIMIT.as_secs_f64());
         }
-        request.booking_command()
-    }
-
-    /// The commands that replace booking `id` with an equal one, which accepts the changes made so far.
-    pub fn renewal(&self, id: UpdateId, now: Timestamp) -> String {
-        format!("esdb-rollout cancel {id} && {}", self.command(now))
+        request
     }
 
     /// The order in which standing workers admit the due bookings of a cluster.

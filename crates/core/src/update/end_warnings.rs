@@ -5,8 +5,8 @@ use crate::domain::data_loss::CHECK_THE_AGE;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 
-impl Warning {
-    pub fn new(code: Code, node: NodeName, message: String) -> Self {
+impl<Message> Warning<Message> {
+    pub fn new(code: Code, node: NodeName, message: Message) -> Self {
         Self { code: code.as_str(), node, message }
     }
 }

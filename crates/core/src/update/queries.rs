@@ -24,12 +24,12 @@ const WARNINGS_MAX: usize = 1000;
 /// A problem that did not stop the update, but that an operator should check.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Warning {
+pub struct Warning<Message = String> {
     /// Stable code.
     pub code: &'static str,
     pub node: NodeName,
     /// What happened, and what to check.
-    pub message: String,
+    pub message: Message,
 }
 
 /// How the last run of a node's task ended.

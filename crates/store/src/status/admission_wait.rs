@@ -11,9 +11,9 @@ use crate::domain::ids::{UpdateId, WorkerName};
 use crate::domain::reason::Code;
 use crate::tracked::Tracked;
 use crate::update::admission::{Cancellation, Candidate, Cause, Verdict};
-use crate::views::steps::apply_command;
 use crate::views::trouble::Standing;
 use crate::views::why::{Why, awaiting_predecessor, booking_remedy, no_worker, scheduled, why};
+use crate::views::{Suggestion, Text, text};
 
 /// The status of the active update, which must end first. Unlike a [`Why`], it does not change with time.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,21 +62,21 @@ pub(super) fn admission_wait(
     let now = candidate.now();
 
     if let Some(booking) = candidate.booking() {
-        let limit = format!("it is rejected unless it starts by {:.0}", booking.deadline);
+        let limit = text!("it is rejected unless it starts by {}", Text::time(booking.deadline));
         match verdict {
             _ if booking.is_missed(now) => return None,
             Verdict::Reject(_) => {}
             _ if candidate.starts_later() && *standing == Standing::Absent => {
-                return Some(scheduled(booking.due_at).remedy(booking_remedy(cluster, &apply_command(update))));
+                return Some(scheduled(booking.due_at).remedy(booking_remedy(cluster, update)));
             }
             _ if candidate.starts_later() => return None,
             Verdict::Wait(Cause::Busy(other) | Cause::Turn(other)) => {
-                let why = Why::of(Code::CLUSTER_BUSY, format!("waits for update {other} to end; {limit}"));
-                return Some(why.remedy(format!("check that update: `esdb-rollout status {other}`")));
+                let why = Why::of(Code::CLUSTER_BUSY, text!("waits for update {} to end; {}", other, limit));
+                return Some(why.remedy(text!("check that update: `{}`", Suggestion::Status(*other))));
             }
             Verdict::Wait(Cause::Freeze(_)) => {
                 let freeze = streams.freeze.as_ref()?;
-                return Some(Why::of(Code::FROZEN, format!("{}; {limit}", freeze.told(cluster, now))));
+                return Some(Why::of(Code::FROZEN, text!("{}; {}", freeze.told(cluster, now), limit)));
             }
             Verdict::Admit | Verdict::Wait(_) => {}
         }
@@ -95,7 +95,7 @@ fn without_a_response(tracked: &Tracked, verdict: &Verdict, standing: &Standing,
     if let Verdict::Reject(reasons) = verdict
         && let Some(reason) = reasons.first()
     {
-        why.detail += &format!("; as things stand, it will be rejected with {}: {}", reason.code, reason.found);
+        why.detail.push(format!("; as things stand, it will be rejected with {}: {}", reason.code, reason.found));
     }
     Some(why)
 }
@@ -103,6 +103,6 @@ fn without_a_response(tracked: &Tracked, verdict: &Verdict, standing: &Standing,
 /// The wait of a scheduled request, if no standing worker's clock is right.
 pub fn wrong_clock(update: UpdateId, worker: &WorkerName) -> Why {
     let detail = format!("worker {worker}'s clock is over a minute away from AWS's, so it starts no scheduled update");
-    let remedy = format!("{SET_THE_CLOCK}; or withdraw the request: `esdb-rollout cancel {update}`");
+    let remedy = text!("{SET_THE_CLOCK}; or withdraw the request: `{}`", Suggestion::Cancel(update));
     Why::of(Code::CLOCK_DIFFERS, detail).remedy(remedy)
 }

@@ -8,6 +8,7 @@ use crate::reads::recent_admissions;
 use crate::requests::is_trusted;
 use crate::tracked::Tracked;
 use crate::views::why::Why;
+use crate::views::{Suggestion, text};
 use crate::waiting::is_found;
 
 /// Returns the reason why no worker will ever process a request, or `None` if one still can.
@@ -52,16 +53,15 @@ async fn why_not_found(log: &dyn EventLog, tracked: &Tracked) -> Result<Option<W
     }
 
     if !is_trusted(log, tracked.update).await? {
-        let reason = not_listed();
-        return Ok(Some(Why::of(Code::NOT_RESERVED, reason.found).remedy(reason.remedy)));
+        return Ok(Some(Why::of_reason(&not_listed())));
     }
     if checkpoint.is_none() {
         let detail = "the event store is not initialized, so no worker will process this request";
-        let remedy = "run `esdb-rollout init`, start a worker, and submit the request again";
+        let remedy = text!("run `{}`, start a worker, and submit the request again", Suggestion::Bare("init"));
         return Ok(Some(Why::of(Code::STORE_NOT_INITIALISED, detail).remedy(remedy)));
     }
 
-    let detail = "no worker will process this request, because it was submitted before `esdb-rollout init`, or an \
-                  earlier version has ignored it";
+    let detail = "no worker will process this request, because it was submitted before `init`, or an earlier \
+                  version has ignored it";
     Ok(Some(Why::of(Code::ASKED_TOO_EARLY, detail).remedy("submit the request again")))
 }

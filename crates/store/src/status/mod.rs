@@ -39,6 +39,7 @@ use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::queue::Queue;
 use crate::tracked::Tracked;
 use crate::update::admission::{Candidate, Cause, Time, Verdict};
+use crate::views::Audience;
 use crate::views::trouble::{LaterUpdates, LiveObservations, Standing, UpdateStatus};
 use crate::views::why::Why;
 
@@ -119,8 +120,9 @@ pub struct StatusReader {
     /// Whether the caller has supplied the later updates.
     knows_later_updates: bool,
     shows_the_cluster: bool,
-    /// Whether the reader's login may not write, once that is known.
-    is_read_only: Option<bool>,
+    audience: Audience,
+    /// Whether it is known if the audience's login may write.
+    knows_the_login: bool,
     is_left_unattended: bool,
     latest_plan: Option<Box<LatestPlan>>,
     predecessor: Option<Predecessor>,
@@ -131,6 +133,11 @@ pub struct StatusReader {
 impl StatusReader {
     pub fn new(scope: Scope, intervals: Intervals) -> Self {
         Self { scope, intervals, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn read_by(self, audience: &Audience) -> Self {
+        Self { audience: audience.clone(), ..self }
     }
 
     /// Also reads the cluster's latest plan, for a status that shows the cluster whichever update it is about.
@@ -206,7 +213,7 @@ impl StatusReader {
         clock: &dyn Clock,
     ) -> UpdateStatus {
         let status = self.status(tracked, poll, clock);
-        if self.is_read_only.is_some() || self.heard.store_away.is_some() || !status.may_need_write_access() {
+        if self.knows_the_login || self.heard.store_away.is_some() || !status.may_need_write_access() {
             return status;
         }
 
@@ -216,7 +223,8 @@ impl StatusReader {
 
     /// Records what is known about the reader's login.
     pub fn set_login(&mut self, is_read_only: bool) {
-        self.is_read_only = Some(is_read_only);
+        self.knows_the_login = true;
+        self.audience.is_read_only = is_read_only;
     }
 
     /// Whether the reader has any observations.
@@ -241,14 +249,14 @@ impl StatusReader {
 
     /// The status as of the last read. With a `poll`, it also shows the cluster as it is now.
     pub fn status(&self, tracked: &Tracked, poll: Option<&ClusterPoll>, clock: &dyn Clock) -> UpdateStatus {
-        self.status_at(tracked, poll, clock.wall()).in_zone(clock.zone())
+        self.status_at(tracked, poll, clock.wall())
     }
 
     /// The same at a given time.
     pub fn status_at(&self, tracked: &Tracked, poll: Option<&ClusterPoll>, now: jiff::Timestamp) -> UpdateStatus {
         let Tracked { update, history } = tracked;
         let mut heard = self.heard.clone();
-        heard.is_read_only = self.is_read_only == Some(true);
+        heard.audience = self.audience.clone();
         if poll.is_none() {
             return UpdateStatus::in_history(*update, history, &heard, now);
         }
@@ -261,7 +269,7 @@ impl StatusReader {
             return UpdateStatus::in_history(*update, history, &heard, now);
         };
 
-        let latest_reader = Self { is_read_only: self.is_read_only, ..latest.reader.clone() };
+        let latest_reader = latest.reader.clone().read_by(&self.audience);
         let heard = heard.with_later_poll(history.state(), poll);
         let mut status = UpdateStatus::in_history(*update, history, &heard, now);
         status.set_cluster(latest_reader.status_at(&latest.tracked, poll, now));

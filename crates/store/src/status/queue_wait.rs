@@ -17,6 +17,7 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::queue::Queue;
 use crate::tracked::Tracked;
 use crate::views::why::Why;
+use crate::views::{Suggestion, text};
 
 /// Maximum number of consecutive failures that are counted for the status message.
 const MAX_FAILURES_COUNTED: usize = 20;
@@ -145,8 +146,10 @@ impl QueuedUpdate<'_> {
         }
 
         let detail = "the previous updates failed, and workers that run with --stop-after-failures start no new ones";
-        let remedy = "review the failures with `list`, then run: `esdb-rollout resume --after-failures`; if the \
-                      workers lack that option, check that one is running";
+        let remedy = text!(
+            "review the failures with `list`, then run: `{}`; if the workers lack that option, check that one is running",
+            Suggestion::Bare("resume --after-failures")
+        );
         let why = Why::of(Code::FAILURES_IN_A_ROW, detail).remedy(remedy);
         Ok(Some(Why { numbers: vec![number("failed", failed)], ..why }))
     }

@@ -18,8 +18,11 @@ use crate::recorded::events;
 use crate::recorded::start_error::StartError;
 use crate::recorded::task_failure::TaskFailure;
 use crate::summary::progress::Progress;
+use crate::text;
+use crate::text::line::Text;
 use crate::text::names;
 use crate::text::operation::on_node;
+use crate::text::suggestion::Suggestion;
 use crate::update::{Canary, History, resign_by_hand};
 
 /// What a suggested command has in place of an instance type that the user must choose.
@@ -32,10 +35,10 @@ pub struct FailureSummary {
     pub code: String,
     /// What went wrong, from the fields of the events. `None` if there is a `remedy`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cause: Option<String>,
+    pub cause: Option<Text>,
     /// The stored prose, which has the cause and what to do.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub remedy: Option<String>,
+    pub remedy: Option<Text>,
     /// EC2's own words for the `cause`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ec2_message: Option<String>,
@@ -168,10 +171,10 @@ impl Facts<'_> {
         let start_error = self.state.failure.as_ref().and_then(|failure| StartError::causing(failure, self.history));
 
         Some(FailureSummary {
-            cause: Some(format!(
-                "the update failed{}; `esdb-rollout history {}` has the details",
+            cause: Some(text!(
+                "the update failed{}; `{}` has the details",
                 failed_node.unwrap_or_default(),
-                self.id
+                Suggestion::History(self.id)
             )),
             remedy: None,
             ec2_message: start_error.map(|error| error.message.to_owned()),
@@ -191,7 +194,7 @@ impl Facts<'_> {
             recorded.revision < failure.revision && matches!(event, Event::TaskEnded(e) if e.node == *node)
         })?;
         Some(FailureSummary {
-            cause: Some(message.clone()),
+            cause: Some(message.into()),
             output: output.clone(),
             steps: vec![self.retry().with_text("fix the cause, then run")],
             quoted_event: Some(ended.revision),
@@ -219,7 +222,7 @@ impl Facts<'_> {
         let zone = member.zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default();
 
         let with_other_types = UpdateRequested { fallback_types: Some(vec![ANY_TYPE.into()]), ..request.clone() };
-        let resize = Step::run(Action::Remedy, with_other_types.apply_command());
+        let resize = Step::run(Action::Remedy, Suggestion::apply(&with_other_types, ""));
         let mut steps = vec![resize.with_text("allow another type")];
         if !spec.hold_capacity {
             let reserve = Step::remedy("add `--hold-capacity`, to reserve the type before each stop");
@@ -229,7 +232,7 @@ impl Facts<'_> {
         steps.extend(self.rollback());
 
         Some(FailureSummary {
-            cause: Some(format!("EC2 had no capacity for {}{fallbacks}{zone}", member.new_type)),
+            cause: Some(text!("EC2 had no capacity for {}{fallbacks}{zone}", member.new_type.as_str())),
             ec2_message: StartError::causing(failure, self.history).map(|error| error.message.to_owned()),
             steps,
             ..FailureSummary::default()
@@ -250,12 +253,12 @@ impl Facts<'_> {
 
         // A retry would try the same type again.
         let with_another_type = UpdateRequested { target_instance_type: Some(ANY_TYPE.into()), ..request.clone() };
-        let resize = Step::run(Action::Remedy, with_another_type.apply_command());
+        let resize = Step::run(Action::Remedy, Suggestion::apply(&with_another_type, ""));
         let mut steps = vec![resize.with_text(format!("if {instance_type} is the cause, choose a larger type"))];
         steps.extend(self.rollback());
 
         Some(FailureSummary {
-            cause: Some(format!("the canary {node} failed as the leader: {found}")),
+            cause: Some(text!("the canary {node} failed as the leader: {found}")),
             details,
             steps,
             quoted_event: Some(failure.revision),
@@ -271,12 +274,14 @@ impl Facts<'_> {
             let CanarySelected { node, resign_url, .. } = &canary.selected;
             let (advice, command) = resign_by_hand(resign_url);
             summary.details.push(format!("WARNING: {node} was left as the leader"));
-            summary.steps.insert(0, Step::run(Action::Resign, command).with_text(advice));
+            summary
+                .steps
+                .insert(0, Step::run(Action::Resign, Suggestion::Shell(command)).with_text(Text::stored(&advice)));
         }
     }
 
     fn retry(&self) -> Step {
-        Step::run(Action::Remedy, format!("esdb-rollout retry {}", self.id))
+        Step::run(Action::Remedy, Suggestion::Retry(self.id))
     }
 
     /// The option for the nodes that have kept their new type, if there are any.
@@ -286,7 +291,7 @@ impl Facts<'_> {
             return None;
         }
 
-        let rollback = Step::run(Action::Rollback, format!("esdb-rollout rollback {}", self.id));
+        let rollback = Step::run(Action::Rollback, Suggestion::Rollback(self.id));
         Some(rollback.with_text(format!("to return {}{}", names(&changed), self.state.rollback_target())))
     }
 }

@@ -17,11 +17,13 @@ use crate::foreground::is_paused_by_an_operator;
 use crate::lifecycle::state::State;
 use crate::observed::heard::{LiveObservations, Standing};
 use crate::recorded::canary::unproven_leader;
+use crate::text;
+use crate::text::audience::{Audience, Reader};
 use crate::text::codes::is_of_the_cluster;
-pub use crate::text::commands::apply_command;
 use crate::text::commands::{CHECK_THE_DATA, approve_command, resume_command, start_command};
 use crate::text::gate::Override;
-use crate::text::{plain, quoted};
+use crate::text::line::Text;
+use crate::text::suggestion::Suggestion;
 use crate::update::{Activity, CurrentNode, History, resign_by_hand};
 
 /// For this long after a resize has ended, the new type is a suspect if a voter fails.
@@ -63,45 +65,32 @@ pub struct Step {
     pub action: Action,
     /// What to do, or when to run the command.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub text: Option<String>,
+    pub text: Option<Text>,
     /// A shell command.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub command: Option<String>,
+    pub command: Option<Text>,
     /// Whether it is an option in place of the previous step, because it skips a safeguard or undoes the update.
     #[serde(rename = "alternative", skip_serializing_if = "std::ops::Not::not")]
     pub is_alternative: bool,
-    /// The update for which the step provides a process, which `resume` can offer too.
-    #[serde(skip)]
-    pub(crate) runs: Option<UpdateId>,
-}
-
-/// Turns the steps that write to the event store into requests to an operator.
-pub(crate) fn leave_to_an_operator(steps: &mut [Step]) {
-    for step in steps.iter_mut().filter(|step| step.needs_write_access()) {
-        let purpose = step.text.take().map(|text| format!("{text}: ")).unwrap_or_default();
-        let command = step.command.take().unwrap_or_default();
-        let remedy = Step::remedy(format!("{purpose}ask an operator to run, with their login: `{command}`"));
-        *step = Step { is_alternative: step.is_alternative, ..remedy };
-    }
 }
 
 /// The step that frees the cluster for a retry or a rollback of an update that has ended.
 pub fn end_first(active: UpdateId) -> Step {
-    let cancel = Step::run(Action::Remedy, format!("esdb-rollout cancel {active}"));
-    cancel.with_text(format!("update {active} holds the cluster, so wait for its end, or cancel it"))
+    let cancel = Step::run(Action::Remedy, Suggestion::Cancel(active));
+    cancel.with_text(text!("update {} holds the cluster, so wait for its end, or cancel it", active))
 }
 
 impl Step {
-    pub(super) fn run(action: Action, command: String) -> Self {
+    pub(super) fn run(action: Action, command: impl Into<Text>) -> Self {
         let is_alternative = matches!(action, Action::Retry { .. } | Action::Rollback);
-        Self { action, text: None, command: Some(command), is_alternative, runs: None }
+        Self { action, text: None, command: Some(command.into()), is_alternative }
     }
 
-    pub(crate) fn remedy(text: impl Into<String>) -> Self {
-        Self { action: Action::Remedy, text: Some(text.into()), command: None, is_alternative: false, runs: None }
+    pub(crate) fn remedy(text: impl Into<Text>) -> Self {
+        Self { action: Action::Remedy, text: Some(text.into()), command: None, is_alternative: false }
     }
 
-    pub(super) fn with_text(self, text: impl Into<String>) -> Self {
+    pub(super) fn with_text(self, text: impl Into<Text>) -> Self {
         Self { text: Some(text.into()), ..self }
     }
 
@@ -110,22 +99,21 @@ impl Step {
         self.command.is_some() && !matches!(self.action, Action::StartInstances | Action::Resign)
     }
 
-    fn quotes(&self, command: &str) -> bool {
-        self.text.as_ref().is_some_and(|text| text.contains(&format!("`{command}`")))
+    fn quotes(&self, command: &Text) -> bool {
+        self.text.as_ref().is_some_and(|text| text.suggests(command))
     }
 
     /// The text, and the command between two `quote` marks.
-    fn words(&self, quote: &str) -> String {
-        let mut parts = Vec::new();
-        if let Some(text) = &self.text {
-            parts.push(text.clone());
+    fn words(&self, quote: &str, audience: &Audience) -> Text {
+        let mut parts = Vec::from_iter(self.text.clone());
+        match &self.command {
+            Some(command) if audience.is_read_only && self.needs_write_access() => {
+                parts.push(text!("ask an operator to run, with their login: `{}`", command));
+            }
+            Some(command) if !self.quotes(command) => parts.push(text!("{quote}{}{quote}", command)),
+            Some(_) | None => {}
         }
-        if let Some(command) = &self.command
-            && !self.quotes(command)
-        {
-            parts.push(format!("{quote}{command}{quote}"));
-        }
-        parts.join(": ")
+        Text::join(parts, ": ")
     }
 }
 
@@ -146,34 +134,35 @@ fn labelled(steps: &[Step]) -> impl Iterator<Item = (&'static str, &Step)> {
     shown.map(move |(index, step)| (label(index, step), step))
 }
 
-/// One line of plain text for each step.
-pub fn lines(steps: &[Step]) -> Vec<String> {
-    labelled(steps).map(|(label, step)| plain(&format!("{label}: {}", step.words("")))).collect()
+/// One line for each step.
+pub fn lines(steps: &[Step], audience: &Audience) -> Vec<Text> {
+    labelled(steps).map(|(label, step)| text!("{label}: {}", step.words("", audience))).collect()
 }
 
 /// The same with each command in backticks, as in a remedy.
 pub fn marked_lines(steps: &[Step]) -> Vec<String> {
-    labelled(steps).map(|(label, step)| format!("{label}: {}", step.words("`"))).collect()
+    let line = |(label, step): (_, &Step)| format!("{label}: {}", step.words("`", &Audience::default()).as_str());
+    labelled(steps).map(line).collect()
 }
 
 /// The steps as one remedy.
-fn sentence(steps: &[Step]) -> String {
-    let mut sentence = String::new();
+fn sentence(steps: &[Step], audience: &Audience) -> Text {
+    let mut sentence = Text::default();
     for (index, (label, step)) in labelled(steps).enumerate() {
         if index > 0 {
-            sentence += &format!("; {} ", label.to_lowercase());
+            sentence.push(format!("; {} ", label.to_lowercase()));
         }
-        if step.text.is_none() {
-            sentence += "run ";
+        if step.text.is_none() && !audience.is_read_only {
+            sentence.push("run ");
         }
-        sentence += &step.words("`");
+        sentence.push(step.words("`", audience));
     }
     sentence
 }
 
 /// The first command that is not an alternative.
 pub fn next_command(steps: &[Step]) -> Option<&str> {
-    steps.iter().filter(|step| !step.is_alternative).find_map(|step| step.command.as_deref())
+    steps.iter().filter(|step| !step.is_alternative).find_map(|step| step.command.as_ref().map(Text::as_str))
 }
 
 /// The process that runs an update.
@@ -242,11 +231,11 @@ fn repairs(outage: &Notice, status: &Status, update: Option<Situation<'_>>) -> V
         // The rollback restarts that node first.
         Some(Situation { state, .. }) if state.end.is_none() && state.goes_back() => steps.clear(),
         Some(Situation { update, heard, .. }) => {
-            let rollback = Step::run(Action::Rollback, format!("esdb-rollout rollback {update}"));
+            let rollback = Step::run(Action::Rollback, Suggestion::Rollback(update));
             let condition = "if its new instance type is the cause";
             if let Some(active) = heard.later.active {
                 let cancel = end_first(active)
-                    .with_text(format!("{condition}, cancel update {active}, which holds the cluster"));
+                    .with_text(text!("{condition}, cancel update {}, which holds the cluster", active));
                 steps.push(Step { is_alternative: true, ..cancel });
                 steps.push(Step { is_alternative: false, ..rollback.with_text("restore the previous types") });
             } else {
@@ -311,25 +300,55 @@ impl<'a> Situation<'a> {
         {
             // No process may touch its nodes. One is needed only to end it.
             let remedy = problem.and_then(|problem| self.remedy(problem));
-            let process = if self.state.cancelled.is_some() && !self.has_a_standby() { self.process() } else { None };
+            let needs_a_process = self.state.cancelled.is_some() && !self.has_a_standby();
+            let process = if needs_a_process { self.offer().or(self.process()) } else { None };
             return remedy.into_iter().chain(process).collect();
         }
-        if let Some(recovery) = self.recovery(problem) {
+        if let Some((recovery, purpose)) = self.recovery(problem) {
             // That command ends with the steps that remain.
-            return vec![recovery];
+            return match self.offer() {
+                Some(resume) if self.runner() == Runner::Nobody => {
+                    vec![resume, Step { is_alternative: true, ..recovery.with_text(format!("only {purpose}")) }]
+                }
+                Some(_) | None => vec![recovery.with_text(purpose)],
+            };
         }
 
-        let mut steps = Vec::new();
-        if self.runner() == Runner::DeadWorker {
-            steps.extend(self.process());
+        let consents = self.consents(problem);
+        let mut worker = if self.runner() == Runner::DeadWorker { self.process() } else { None };
+        let mut apply = self.apply();
+        let mut resume = None;
+        if let Some(offer) = self.offer() {
+            // The command of a consent makes the same offer.
+            let offer = if consents.is_empty() { Some(offer) } else { None };
+            if worker.is_some() {
+                worker = offer;
+            } else if let Some(apply) = &apply {
+                resume = offer.map(|offer| Step { text: apply.text.clone(), ..offer });
+            }
+            apply = None;
         }
-        if let Some(problem) = problem {
-            steps.extend(self.remedy(problem));
-            steps.extend(self.skip(problem));
-        }
-        steps.extend(self.consents(problem));
-        steps.extend(self.apply());
+
+        let mut steps = Vec::from_iter(worker);
+        steps.extend(problem.and_then(|problem| self.remedy(problem)));
+        steps.extend(resume);
+        steps.extend(problem.and_then(|problem| self.skip(problem)));
+        steps.extend(consents);
+        steps.extend(apply);
         steps
+    }
+
+    /// `resume`, if that offers this audience to run the update in place of `apply` or a new worker.
+    fn offer(self) -> Option<Step> {
+        let is_offered = self.heard.audience.reader == Reader::KeyboardWithOffers && self.can_be_offered();
+        // `resume` must first read the update.
+        (is_offered && self.heard.store_away.is_none())
+            .then(|| Step::run(Action::Resume, Suggestion::Resume(self.update)))
+    }
+
+    /// The same for a request that no worker has picked up.
+    pub(crate) fn offered_command(self) -> Option<Text> {
+        self.offer()?.command
     }
 
     /// Whether a standing worker runs that could take over.
@@ -348,8 +367,7 @@ impl<'a> Situation<'a> {
             )));
         }
 
-        let start =
-            Step { runs: self.offered_update(), ..Step::run(Action::StartWorker, "esdb-rollout worker".to_owned()) };
+        let start = Step::run(Action::StartWorker, Suggestion::Bare("worker"));
         Some(start.with_text("restart the worker, or start another that is configured for this cluster"))
     }
 
@@ -359,13 +377,13 @@ impl<'a> Situation<'a> {
     }
 
     /// The same as a line, while the update's process may be dead, which shows only once its lease has expired.
-    pub(crate) fn start_if_killed(self) -> Option<String> {
+    pub(crate) fn start_if_killed(self) -> Option<Text> {
         if self.lacks_a_process() {
             return None;
         }
         let command = self.manual_start()?.command?;
         let node = self.node_out()?.node;
-        Some(plain(&format!("If nothing runs the update, and no operator is available, start {node}: {command}")))
+        Some(text!("If nothing runs the update, and no operator is available, start {node}: {}", command))
     }
 
     fn manual_start(self) -> Option<Step> {
@@ -393,10 +411,10 @@ impl<'a> Situation<'a> {
         )
     }
 
-    /// The step for a node that is out of service, if its `apply` cannot bring it back.
-    fn recovery(self, problem: Option<&Notice>) -> Option<Step> {
+    /// The step for a node that is out of service, if its `apply` cannot bring it back, and that step's purpose.
+    fn recovery(self, problem: Option<&Notice>) -> Option<(Step, &'static str)> {
         let current = self.node_out()?;
-        let text = match self.runner() {
+        let purpose = match self.runner() {
             Runner::Nobody if self.heard.serves(self.state, current.node) => "finish the node's update",
             Runner::Nobody => "bring the node back",
             Runner::Apply if problem.is_some_and(lacks_ec2) => {
@@ -406,25 +424,21 @@ impl<'a> Situation<'a> {
             Runner::Apply | Runner::Worker | Runner::DeadWorker => return None,
         };
 
-        let command = self.recover_command()?;
-        let runs = if self.runner() == Runner::Nobody { self.offered_update() } else { None };
-        Some(Step { runs, ..Step::run(Action::Recover, command).with_text(text) })
+        Some((Step::run(Action::Recover, self.recover_command()?), purpose))
     }
 
     /// `None` if that command could not bring the node back.
-    fn recover_command(self) -> Option<String> {
+    fn recover_command(self) -> Option<Suggestion> {
         if self.state.is_parked_for_forgotten_instance() {
             return None;
         }
 
-        let request = self.state.request.as_ref()?;
-        let cluster = quoted(request.cluster.as_str());
-        Some(format!("esdb-rollout apply --recover --cluster {cluster}"))
+        Some(Suggestion::Recover(self.state.request.as_ref()?.cluster.clone()))
     }
 
     /// The advice for a node that depends on an `apply`, whose death shows only once its lease has expired. It is no
     /// step, because that `apply` is usually alive. The reader's login is not tested for it, so it says who can run it.
-    pub(crate) fn if_killed(self, steps: &[Step]) -> Option<String> {
+    pub(crate) fn if_killed(self, steps: &[Step]) -> Option<Text> {
         let current = self.node_out()?;
         let is_advised = steps.iter().any(|step| step.action == Action::Recover);
         if self.state.end.is_some() || self.runner() != Runner::Apply || is_advised {
@@ -433,7 +447,7 @@ impl<'a> Situation<'a> {
 
         let command = self.recover_command()?;
         let node = current.node;
-        Some(plain(&format!("If its `apply` is no longer running, an operator can bring {node} back: {command}")))
+        Some(text!("If its `apply` is no longer running, an operator can bring {node} back: {}", command))
     }
 
     /// The gate at which this problem has parked the update.
@@ -485,7 +499,7 @@ impl<'a> Situation<'a> {
             None if heard.mute.is_empty() && heard.denial.is_none() => {
                 let canary = unproven_leader(history.update())?;
                 let (_, command) = resign_by_hand(&canary.selected.resign_url);
-                Some(Step::run(Action::Resign, command))
+                Some(Step::run(Action::Resign, Suggestion::Shell(command)))
             }
             Some(_) | None => None,
         }
@@ -504,7 +518,7 @@ impl<'a> Situation<'a> {
 
         let skips = Override::of(gate, None)?.skips;
         let answers = self.state.parked_at?;
-        let retry = Step::run(Action::Retry { answers }, format!("esdb-rollout retry {}", self.update));
+        let retry = Step::run(Action::Retry { answers }, Suggestion::Retry(self.update));
         Some(retry.with_text(format!("to skip {skips} once")))
     }
 
@@ -518,7 +532,7 @@ impl<'a> Situation<'a> {
             if problem.is_some_and(|problem| problem.code != reason::PAUSED)
                 && let Some(change) = self.external_change()
             {
-                steps.push(Step::remedy(change));
+                steps.push(Step::remedy(Text::stored(change)));
             }
             steps.push(Step::run(Action::Resume, resume_command(update, state)));
         }
@@ -526,7 +540,8 @@ impl<'a> Situation<'a> {
         if let Some(awaited) = &state.awaited
             && state.cancelled.is_none()
         {
-            let approve = Step::run(Action::Approve { answers: awaited.revision }, approve_command(update, awaited));
+            let approve =
+                Step::run(Action::Approve { answers: awaited.revision }, approve_command(update, state, awaited));
             steps.push(if awaited.gate == Gate::DataUnknown { approve.with_text(CHECK_THE_DATA) } else { approve });
         }
         steps
@@ -545,7 +560,13 @@ impl<'a> Situation<'a> {
     fn apply(self) -> Option<Step> {
         let state = self.state;
         let is_paused = state.expected_pause().is_some() && state.cancelled.is_none();
-        let step = Step { runs: self.offered_update(), ..Step::run(Action::Apply, apply_command(self.update)) };
+        // A read-only login passes the command on to an operator, who can answer its question.
+        let command = if self.heard.audience.is_read_only {
+            Suggestion::Arguments(format!("apply --update {}", self.update))
+        } else {
+            Suggestion::Continue(self.update)
+        };
+        let step = Step::run(Action::Apply, command);
 
         match self.runner() {
             Runner::Nobody => Some(step),
@@ -558,24 +579,20 @@ impl<'a> Situation<'a> {
         }
     }
 
-    /// The update, if `resume` offers to run it once it has no process.
-    pub(crate) fn offered_update(self) -> Option<UpdateId> {
-        let is_offered = self.heard.standing == Standing::Absent && !self.heard.is_read_only;
-        is_offered.then_some(self.update)
+    /// Whether `resume` at a keyboard would offer to run the update once it has no process.
+    fn can_be_offered(self) -> bool {
+        self.heard.standing == Standing::Absent && !self.heard.audience.is_read_only
     }
 
-    /// Whether no process runs the update, and it waits for nobody's consent.
+    /// Whether `resume` would run it now: it has no process, and it waits for nobody's consent.
     pub(crate) fn only_needs_apply(self) -> bool {
-        self.state.end.is_none() && self.lacks_a_process() && self.consents(None).is_empty()
+        self.can_be_offered() && self.state.end.is_none() && self.lacks_a_process() && self.consents(None).is_empty()
     }
 
     /// Gives a problem's notice the command that resolves it. If the remedy depends on who runs the update, the steps
     /// replace it.
     pub(crate) fn advise(self, problem: &Notice) -> Notice {
-        let mut steps = self.steps(Some(problem));
-        if self.heard.is_read_only {
-            leave_to_an_operator(&mut steps);
-        }
+        let steps = self.steps(Some(problem));
         let resolves = |step: &&Step| match (problem.code.as_str(), step.action) {
             (reason::NO_WORKER, _) => true,
             (code, Action::Resume | Action::Apply) => code == reason::PAUSED,
@@ -589,7 +606,7 @@ impl<'a> Situation<'a> {
         Notice {
             command: command.or_else(|| problem.command.clone()),
             remedy: if depends_on_runner && !steps.is_empty() {
-                Some(sentence(&steps))
+                Some(sentence(&steps, &self.heard.audience))
             } else {
                 problem.remedy.clone()
             },

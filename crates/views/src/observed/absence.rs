@@ -11,6 +11,8 @@ use crate::observed::heard::LiveObservations;
 use crate::observed::members::Member;
 use crate::recorded::current_node::down_since;
 use crate::recorded::events;
+use crate::text;
+use crate::text::line::Text;
 use crate::text::repair::{DownNode, repair};
 use crate::update::{CurrentNode, History, Service};
 
@@ -26,7 +28,7 @@ pub struct Absence {
     pub is_out_of_service: bool,
     pub since: Option<Timestamp>,
     /// How to bring it back, if the update has ended.
-    pub remedy: Option<String>,
+    pub remedy: Option<Text>,
 }
 
 /// The absences that the update accounts for: its current node, and the nodes that its events list as not running.
@@ -112,13 +114,13 @@ fn left_down(node: &NodeName, state: &State, history: &History, heard: &LiveObse
     };
     let mut remedy = match polled_state.or(recorded_state) {
         Some(instance_state) => remedy_for(instance_state),
-        None => format!(
+        None => text!(
             "if its instance is stopped, {}; if the node does not rejoin, read its log, and start its server",
             remedy_for(InstanceState::Stopped)
         ),
     };
     if has_ended_in_another_cluster(history) || heard.is_of_another_cluster(state) {
-        remedy = format!("leave it stopped if the cluster that the seeds lead to has replaced it; otherwise, {remedy}");
+        remedy = text!("leave it stopped if the cluster that the seeds lead to has replaced it; otherwise, {}", remedy);
     }
 
     let absence = recorded_down(node, state, history, heard);

@@ -11,6 +11,7 @@ use crate::observed::later::LaterUpdates;
 use crate::observed::members::lacks_the_planned_members;
 use crate::recorded::current_node::under_way;
 use crate::recorded::why::Why;
+use crate::text::audience::Audience;
 
 /// Live observations that supplement an update's history.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,8 +24,8 @@ pub struct LiveObservations {
     pub standing: Standing,
     /// What the cluster's later updates mean for one that has ended.
     pub later: LaterUpdates,
-    /// Whether the event store has denied the reader's login an append to the update.
-    pub is_read_only: bool,
+    /// Who reads the status.
+    pub audience: Audience,
     /// The lease holder's recent restarts, if it is in a crash loop.
     pub restarts: Option<Restarts>,
     /// Seconds for which the event store has been unavailable for reads or writes.

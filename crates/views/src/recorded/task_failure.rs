@@ -4,8 +4,9 @@ use serde::Serialize;
 
 use crate::domain::ids::NodeName;
 use crate::event::{NodeResult, Outcome};
+use crate::text::line::Text;
 use crate::text::operation::on_node;
-use crate::text::screen::{Screen, Text};
+use crate::text::screen::Screen;
 use crate::update::Update;
 
 /// An unsuccessful last run of a node's task.

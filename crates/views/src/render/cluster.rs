@@ -7,8 +7,11 @@ use crate::advice::notices::notice::Notice;
 use crate::advice::notices::problem::is_covered;
 use crate::advice::steps;
 use crate::domain::reason;
-use crate::text::codes::{is_of_the_cluster, outlasts_its_update};
-use crate::text::screen::{Screen, Text};
+use crate::text;
+use crate::text::audience::Audience;
+use crate::text::codes::{is_of_a_request, is_of_the_cluster, outlasts_its_update};
+use crate::text::line::Text;
+use crate::text::screen::Screen;
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -30,9 +33,12 @@ impl Status {
     fn screen_around(&self, table: Screen) -> Screen {
         let is_shown = |notice: &&Notice| outlasts_its_update(&notice.code) || notice.code == reason::REQUEST_QUEUED;
         let mut screen = Screen::of_lines(self.headline.clone());
-        screen.push_all(self.notice_lines(self.notices.iter().filter(is_shown)));
+        let audience = &Audience::default();
+        screen.push_all(
+            self.notices.iter().filter(is_shown).map(|notice| with_remedy(notice.line(self.at), notice, audience)),
+        );
         screen.append(table);
-        screen.push_all(steps::lines(&self.steps));
+        screen.push_all(steps::lines(&self.steps, audience));
         screen
     }
 
@@ -45,43 +51,24 @@ impl Status {
         Screen::of_table(&["NODE", "ADDRESS", "NOW"], rows)
     }
 
-    pub(crate) fn notice_lines<'a>(&self, notices: impl Iterator<Item = &'a Notice>) -> Vec<Text> {
-        notices.map(|notice| with_remedy(notice.line(self.at).into(), notice)).collect()
-    }
-
-    pub(crate) fn own_problem_line(&self, problem: &Notice) -> Text {
-        with_remedy(self.problem_line(problem), problem)
-    }
-
-    fn problem_line(&self, problem: &Notice) -> Text {
-        let is_title_implied = !self.shows_title_of(problem);
-        let why = problem.why();
-
-        if why.quotes_a_pause() {
-            if is_title_implied {
-                why.text()
-            } else {
-                Text::from(problem.headline(self.at)).then(": ").then(why.text())
-            }
-        } else if !is_title_implied {
-            problem.line(self.at).into()
-        } else if problem.message.starts_with(&problem.code) {
-            problem.message.as_str().into()
-        } else {
-            why.what().into()
-        }
-    }
-
     /// Whether the title of the update's problem says more than its message, and than the notices about the cluster.
     pub(crate) fn shows_title_of(&self, problem: &Notice) -> bool {
         let is_repeated = self.alerts().any(|alert| is_of_the_cluster(&alert.code) && alert.title == problem.title);
-        !problem.is_title_in_the_message() && !is_repeated && !is_covered(problem, self)
+        !problem.is_title_in_the_message && !is_repeated && !is_covered(problem, self)
     }
 }
 
-fn with_remedy(line: Text, notice: &Notice) -> Text {
+pub(super) fn with_remedy(line: Text, notice: &Notice, audience: &Audience) -> Text {
     match &notice.remedy {
-        Some(remedy) if !notice.in_steps => line.then(format!("; {remedy}")),
+        // Every command that a booking or a waiting request advises takes write access.
+        Some(remedy) if audience.is_read_only && is_of_a_request(&notice.code) => {
+            text!("{}; {}", line, for_an_operator(remedy))
+        }
+        Some(remedy) if !notice.in_steps && audience.takes_advice() => text!("{}; {}", line, remedy),
         _ => line,
     }
+}
+
+pub(super) fn for_an_operator(remedy: &Text) -> Text {
+    text!("ask an operator, with their login: {}", remedy)
 }

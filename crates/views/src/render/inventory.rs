@@ -18,8 +18,11 @@ use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeNam
 use crate::domain::instance::{FenceValue, TypeDetails};
 use crate::lifecycle::observed::SurveyedMember;
 use crate::observed::members::Member;
+use crate::text;
+use crate::text::line::Text;
 use crate::text::names;
 use crate::text::screen::{Screen, roughly};
+use crate::text::suggestion::Suggestion;
 use crate::update::History;
 
 const UNKNOWN: &str = "unknown";
@@ -39,13 +42,14 @@ impl Instances {
     }
 
     /// A notice's line. The codes of an outage mean that no update has stopped the node, so a fencing tag replaces them.
-    fn explain(&self, notice: &Notice, now: Timestamp) -> String {
+    fn explain(&self, notice: &Notice, now: Timestamp) -> Text {
         let tag = notice.node.as_ref().and_then(|node| self.members.get(node)?.instance.fence());
         match tag.and_then(|tag| FenceValue::parse(tag).update) {
-            Some(update) if notice.title.is_some() => format!(
-                "{}: {}. An update has tagged it: esdb-rollout status {update}",
+            Some(update) if notice.title.is_some() => text!(
+                "{}: {}. An update has tagged it: {}",
                 notice.headline(now),
-                notice.message
+                &notice.message,
+                Suggestion::Status(update)
             ),
             Some(_) | None => notice.line(now),
         }
@@ -148,7 +152,7 @@ impl NodeRow {
 }
 
 /// One line for each reason why nodes have not reported a value, with the names of those nodes.
-fn unknown_value_lines(nodes: &[NodeRow], statistics: &BTreeMap<Address, NodeStatistics>) -> Vec<String> {
+fn unknown_value_lines(nodes: &[NodeRow], statistics: &BTreeMap<Address, NodeStatistics>) -> Vec<Text> {
     let mut by_cause: BTreeMap<&str, Vec<NodeName>> = BTreeMap::new();
     for node in nodes {
         if let Some(cause) = statistics.get(&node.address).and_then(NodeStatistics::problem) {
@@ -159,7 +163,7 @@ fn unknown_value_lines(nodes: &[NodeRow], statistics: &BTreeMap<Address, NodeSta
         }
     }
 
-    by_cause.iter().map(|(cause, nodes)| format!("{}: {cause}", names(nodes))).collect()
+    by_cause.iter().map(|(cause, nodes)| text!("{}: {cause}", names(nodes))).collect()
 }
 
 fn percent(used: Option<u64>, total: Option<u64>) -> Option<String> {
@@ -176,7 +180,7 @@ pub struct Inventory {
     pub headline: String,
     pub nodes: Vec<NodeRow>,
     /// One line for each cause of an unknown value.
-    pub problems: Vec<String>,
+    pub problems: Vec<Text>,
     /// Whether the cluster has an outage, which may be that of a voter that gossip no longer lists.
     #[serde(skip)]
     has_an_outage: bool,
@@ -186,7 +190,13 @@ impl Inventory {
     /// A cluster whose nodes could not be asked.
     pub fn unreadable(cluster: &ClusterName, cause: String) -> Self {
         let headline = format!("{cluster}: {UNKNOWN}");
-        Self { cluster: cluster.clone(), headline, nodes: Vec::new(), problems: vec![cause], has_an_outage: false }
+        Self {
+            cluster: cluster.clone(),
+            headline,
+            nodes: Vec::new(),
+            problems: vec![cause.into()],
+            has_an_outage: false,
+        }
     }
 
     pub fn of(
@@ -213,8 +223,8 @@ impl Inventory {
         let members = status.members.iter().filter(|member| poll.has_a_response() || member.instance.is_some());
         let nodes: Vec<NodeRow> = members.map(row).collect();
 
-        let mut problems: Vec<String> = status.notices.iter().map(|notice| instances.explain(notice, now)).collect();
-        problems.extend(instances.problems.iter().map(|problem| format!("EC2: {problem}")));
+        let mut problems: Vec<Text> = status.notices.iter().map(|notice| instances.explain(notice, now)).collect();
+        problems.extend(instances.problems.iter().map(|problem| text!("EC2: {problem}")));
         problems.extend(unknown_value_lines(&nodes, statistics));
 
         let has_an_outage = status.alerts().next().is_some();

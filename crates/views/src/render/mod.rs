@@ -3,6 +3,7 @@
 //! Most are methods of the types of lower layers, which must not call them.
 
 pub mod article;
+pub mod change;
 mod cluster;
 pub mod inventory;
 mod operator_actions;

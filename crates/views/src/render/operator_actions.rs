@@ -3,7 +3,8 @@
 use jiff::Timestamp;
 
 use crate::recorded::operator_actions::OperatorAction;
-use crate::text::screen::{Text, ago};
+use crate::text::line::Text;
+use crate::text::screen::ago;
 
 impl OperatorAction {
     fn outcome(&self) -> String {

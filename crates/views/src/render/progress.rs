@@ -1,14 +1,14 @@
 //! The lines of an update's progress.
 
-use std::fmt;
-
 use crate::domain::reason;
-use crate::event::Operation;
 use crate::event::operation::wanted_types;
+use crate::event::{Operation, Reason};
 use crate::render::plan::with_nearest_size;
 use crate::summary::progress::{LiveWaiver, Progress};
+use crate::text;
+use crate::text::audience::Audience;
+use crate::text::line::{Text, Tone};
 use crate::text::operation::rollback_limits;
-use crate::text::screen::Form;
 use crate::text::{plain, short_seconds};
 
 /// The delays that a healthy run records.
@@ -29,14 +29,20 @@ impl Progress {
         why.remedy.is_none() && (!self.stuck || ROUTINE_DELAYS.contains(&why.code.as_str()))
     }
 
-    pub(crate) fn rejection_lines(&self) -> Vec<String> {
+    pub(crate) fn rejection_lines(&self, audience: &Audience) -> Vec<Text> {
         let targets = wanted_types(self.target_instance_type.as_ref().map_or("", |target| target.as_str()));
         let shown = |reason| with_nearest_size(reason, targets.iter().map(|(_, target)| target.clone()));
-        self.reasons.iter().map(|reason| format!("rejected: {}", shown(reason))).collect()
+        let line = |reason| {
+            let shown: Reason = shown(reason);
+            let cause =
+                if audience.takes_advice() { shown.to_string() } else { format!("{}: {}", shown.code, shown.found) };
+            text!("{}: {}", Tone::Bad.of("rejected"), Text::stored(&cause))
+        };
+        self.reasons.iter().map(line).collect()
     }
 
-    pub(crate) fn failure_line(&self) -> Option<String> {
-        self.code.as_ref().map(|code| format!("failed: {code}: {}", self.remedy.as_deref().unwrap_or_default()))
+    pub(crate) fn failure_line(&self) -> Option<Text> {
+        Some(failure_line(self.code.as_ref()?, self.remedy.as_ref()?))
     }
 
     /// If a rollback could not undo the operation, explains that and names the affected nodes.
@@ -62,9 +68,9 @@ impl Progress {
     }
 
     /// The server versions. A terminal gets them only if they differ, or a command may have changed them.
-    pub(crate) fn versions_line(&self, form: Form) -> Option<String> {
+    pub(crate) fn versions_line(&self, audience: &Audience) -> Option<String> {
         let is_of_note = self.server_versions.differ() || matches!(self.operation(), Some(Operation::Run(_)));
-        if form == Form::Short && !is_of_note {
+        if audience.is_brief && !is_of_note {
             return None;
         }
 
@@ -73,12 +79,16 @@ impl Progress {
     }
 }
 
-impl fmt::Display for LiveWaiver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+pub(super) fn failure_line(code: &str, remedy: &Text) -> Text {
+    text!("{}: {code}: {}", Tone::Bad.of("failed"), remedy)
+}
+
+impl LiveWaiver {
+    pub fn line(&self) -> Text {
         let of = self.node.as_ref().map(|n| format!(" on {n}")).unwrap_or_default();
-        let until = self.until.map(|at| format!(" until {at}")).unwrap_or_default();
+        let until = self.until.map(|at| text!(" until {}", Text::time(at))).unwrap_or_default();
         let by = self.attribution.as_deref().or(self.by.as_deref()).unwrap_or("an unknown user");
         let why = self.why.as_deref().unwrap_or("no reason given");
-        write!(f, "{}{of} by {by}{until}: {why}", self.check)
+        text!("{}{of} by {}{}: {}", &self.check, Text::quoted(by), until, Text::quoted(why))
     }
 }

@@ -12,6 +12,7 @@ use crate::recorded::unfinished::Unfinished;
 use crate::recorded::update_state::UpdateState;
 use crate::summary::node_progress::CHANGED_EXTERNALLY;
 use crate::summary::progress::Progress;
+use crate::text::line::{Text, Tone};
 use crate::text::operation::{change_noun, preposition, short_target};
 use crate::text::{plain, short_seconds};
 
@@ -89,6 +90,17 @@ impl Progress {
             "booked"
         } else {
             self.state.word()
+        }
+    }
+
+    /// `words` about its state, in that state's colour.
+    pub fn toned(&self, words: &str) -> Text {
+        match self.verdict {
+            Verdict::Completed => Tone::Good.of(words),
+            Verdict::Failed | Verdict::Rejected | Verdict::Parked => Tone::Bad.of(words),
+            Verdict::Running if self.is_failing() => Tone::Bad.of(words),
+            Verdict::Running if self.state != UpdateState::Running => Tone::Waiting.of(words),
+            Verdict::Running | Verdict::Cancelled => words.into(),
         }
     }
 

@@ -29,7 +29,9 @@ use crate::recorded::{events, members, reclaimed, spans};
 use crate::summary::node_condition;
 use crate::summary::node_progress::node;
 use crate::summary::time_left::seconds_left;
+use crate::text;
 use crate::text::attribution::Attribution;
+use crate::text::line::Text;
 use crate::text::operation::possibly_changed;
 use crate::text::seconds_between;
 use crate::text::server_versions::ServerVersions;
@@ -161,7 +163,7 @@ pub struct Progress {
     pub code: Option<String>,
     /// What the operator should do about the failure.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub remedy: Option<String>,
+    pub remedy: Option<Text>,
     /// The reasons why the request was rejected.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<Reason>,
@@ -187,7 +189,7 @@ pub struct Progress {
     pub task_failure: Option<TaskFailure>,
     /// Problems that did not stop the update.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<Warning>,
+    pub warnings: Vec<Warning<Text>>,
     /// The Auto Scaling groups that the running update has suspended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub suspended_groups: Vec<String>,
@@ -296,7 +298,7 @@ impl Progress {
             spec: request.map(|r| r.spec.clone()),
             task: operation.and_then(Operation::task_name).map(str::to_owned),
             task_failure: TaskFailure::of(update),
-            warnings: update.warnings().to_vec(),
+            warnings: update.warnings().iter().map(stored_warning).collect(),
             suspended_groups: update.suspended_groups().map(str::to_owned).collect(),
             drift: Drift::of(update),
             writes: total_writes(&measurements),
@@ -330,7 +332,7 @@ impl Progress {
             && state.parked.is_none()
             && ongoing_park(state, history).is_none()
         {
-            why.detail += &format!("; {}; {}", other.what_happened(), other.what_follows());
+            why.detail.push(format!("; {}; {}", other.what_happened(), other.what_follows()));
         }
 
         let estimate =
@@ -362,6 +364,10 @@ impl Progress {
     }
 }
 
+fn stored_warning(Warning { code, node, message }: &Warning) -> Warning<Text> {
+    Warning { code, node: node.clone(), message: Text::stored(message) }
+}
+
 fn has_a_fallback_type(node: &NodeProgress, state: &State) -> bool {
     let fallback_types = state.request.as_ref().and_then(|request| request.fallback_types.as_deref());
     node.result == NodeResult::Updated
@@ -388,11 +394,11 @@ fn elapsed_seconds(state: &State, now: jiff::Timestamp) -> f64 {
 }
 
 /// What the operator should do about the update's failure, after EC2's message if a failed start caused it.
-fn failure_remedy(code: &str, remedy: &str, state: &State, history: &History) -> String {
+fn failure_remedy(code: &str, remedy: &str, state: &State, history: &History) -> Text {
     let failure = state.failure.as_ref().filter(|failure| failure.code == code);
     match failure.and_then(|failure| StartError::causing(failure, history)) {
-        Some(error) => format!("EC2 error: \"{}\"; {remedy}", without_code(error.message)),
-        None => remedy.to_owned(),
+        Some(error) => text!("EC2 error: \"{}\"; {}", without_code(error.message), Text::stored(remedy)),
+        None => Text::stored(remedy),
     }
 }
 
@@ -418,11 +424,10 @@ worker: w1
 ended: 2026-01-01 00:02:54 UTC
 2 of 4 nodes updated, 2 skipped
 
-NODE    ROLE BEFORE      TYPE                    LEFT AS     PHASE    TIME
-esdb-4  ReadOnlyReplica  m6i.large → m6i.xlarge  m6i.large   skipped
-esdb-3  Follower         m6i.large → m6i.xlarge  m6i.large   skipped
-esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
-esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
+  ✓ esdb-4  replica    m6i.large, not m6i.xlarge         skipped
+  ✓ esdb-3  follower   m6i.large, not m6i.xlarge         skipped
+  ✓ esdb-2  follower   m6i.large → m6i.xlarge     1m24s  updated
+  ✓ esdb-1  ex-leader  m6i.large → m6i.xlarge     1m24s  updated
 
 last recorded leader: esdb-2
 server version: unknown, when the update ended

@@ -69,7 +69,8 @@ fn full_origin(origin: &Origin) -> String {
     // Without a name, the user ID takes its place.
     let uid = if origin.actor().is_some() { labelled("uid", &origin.uid) } else { None };
     let login = labelled("login", &origin.login);
-    describe(origin, [token, uid, login, labelled("on", &origin.host), labelled("commit", &origin.commit)])
+    let sudo = if token.is_none() && origin.sudo_user.is_some() { labelled("sudo as", &origin.user) } else { None };
+    describe(origin, [token, sudo, uid, login, labelled("on", &origin.host), labelled("commit", &origin.commit)])
 }
 
 fn labelled(label: &str, part: &Option<impl std::fmt::Display>) -> Option<String> {
@@ -95,6 +96,7 @@ mod tests {
         let ada = Origin {
             login: Some("ops".into()),
             user: Some("ada".into()),
+            sudo_user: None,
             uid: Some(1000),
             host: Some("laptop".into()),
             commit: Some("abc".into()),

@@ -17,3 +17,12 @@ pub fn outlasts_its_update(code: &str) -> bool {
 pub fn is_observed(code: &str) -> bool {
     [NO_WORKER, WORKER_KEEPS_ENDING, STORE_AWAY].contains(&code)
 }
+
+/// Whether a notice or a wait with this code is about a booking, or a request that no worker has picked up.
+pub(crate) fn is_of_a_request(code: &str) -> bool {
+    use reason::{
+        CLUSTER_BUSY, NOT_BEFORE, OVERWRITES_LATER_COMMAND, OVERWRITES_LATER_RESIZE, REQUEST_QUEUED, START_MISSED,
+    };
+    [REQUEST_QUEUED, NOT_BEFORE, START_MISSED, CLUSTER_BUSY, OVERWRITES_LATER_RESIZE, OVERWRITES_LATER_COMMAND]
+        .contains(&code)
+}

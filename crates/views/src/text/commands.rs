@@ -4,26 +4,24 @@ use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{InstanceType, UpdateId};
 use crate::foreground::is_paused_by_an_operator;
 use crate::lifecycle::state::{AwaitedApproval, State};
+use crate::text::suggestion::Suggestion;
 
 pub(crate) const CHECK_THE_DATA: &str = "first check that the node's volume is mounted, and that its database directory is older than the update \
      (sudo stat -c %w DIRECTORY); to approve";
 
-pub fn apply_command(update: impl std::fmt::Display) -> String {
-    format!("esdb-rollout apply --update {update}")
-}
-
-pub(crate) fn approve_command(update: UpdateId, awaited: &AwaitedApproval) -> String {
-    format!("esdb-rollout approve {update} --answers {}", awaited.revision)
+pub(crate) fn approve_command(update: UpdateId, state: &State, awaited: &AwaitedApproval) -> Suggestion {
+    Suggestion::Approve { update, answers: awaited.revision, is_requested: state.requested_approval().is_some() }
 }
 
 /// The command that ends a pause. `apply` lifts its own.
-pub(crate) fn resume_command(update: UpdateId, state: &State) -> String {
+pub(crate) fn resume_command(update: UpdateId, state: &State) -> Suggestion {
     let is_by_apply = state.expected_pause().is_some() && !is_paused_by_an_operator(state);
-    if is_by_apply { apply_command(update) } else { format!("esdb-rollout resume {update}") }
+    if is_by_apply { Suggestion::Continue(update) } else { Suggestion::Resume(update) }
 }
 
-pub(crate) fn start_command(poll: Option<&ClusterPoll>, state: &State, instances: &[&str]) -> String {
-    format!("aws ec2 start-instances{} --instance-ids {}", region_option(poll, state), instances.join(" "))
+pub(crate) fn start_command(poll: Option<&ClusterPoll>, state: &State, instances: &[&str]) -> Suggestion {
+    let region = region_option(poll, state);
+    Suggestion::Shell(format!("aws ec2 start-instances{region} --instance-ids {}", instances.join(" ")))
 }
 
 pub(crate) fn type_change_command(
@@ -31,9 +29,11 @@ pub(crate) fn type_change_command(
     state: &State,
     instance: &str,
     instance_type: &InstanceType,
-) -> String {
+) -> Suggestion {
     let region = region_option(poll, state);
-    format!("aws ec2 modify-instance-attribute{region} --instance-id {instance} --instance-type Value={instance_type}")
+    Suggestion::Shell(format!(
+        "aws ec2 modify-instance-attribute{region} --instance-id {instance} --instance-type Value={instance_type}"
+    ))
 }
 
 fn region_option(poll: Option<&ClusterPoll>, state: &State) -> String {

@@ -2,13 +2,16 @@
 
 mod ansi;
 pub mod attribution;
+pub(crate) mod audience;
 pub(crate) mod codes;
 pub(crate) mod commands;
 pub mod gate;
+pub(crate) mod line;
 pub mod operation;
 pub(crate) mod repair;
 pub mod screen;
 pub(crate) mod server_versions;
+pub(crate) mod suggestion;
 
 use crate::domain::ids::NodeName;
 use crate::domain::words::shell_word;
@@ -22,35 +25,14 @@ pub(crate) fn names(nodes: &[NodeName]) -> String {
 /// Makes text safe for one line of a terminal: removes ANSI escape sequences and replaces other control characters with
 /// `·`. Anyone who can append an event could otherwise control the terminal that shows it.
 pub fn plain(text: &str) -> String {
-    ansi::strip(text).chars().map(|c| if c.is_control() { '·' } else { c }).collect()
+    // Bidirectional embeddings, overrides and isolates. Right-to-left letters are shown correctly without them.
+    let reorders = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    ansi::strip(text).chars().map(|c| if c.is_control() || reorders(c) { '·' } else { c }).collect()
 }
 
 /// Quotes a word for a POSIX shell, if it needs quoting.
 pub fn quoted(word: &str) -> String {
     shell_word(word)
-}
-
-/// Formats rows as aligned columns that are two spaces apart, without trailing whitespace.
-pub fn columns(rows: &[Vec<String>]) -> String {
-    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| plain(cell)).collect()).collect();
-    let mut widths: Vec<usize> = Vec::new();
-    for row in &rows {
-        for (i, cell) in row.iter().enumerate() {
-            let width = cell.chars().count();
-            match widths.get_mut(i) {
-                Some(known) => *known = (*known).max(width),
-                None => widths.push(width),
-            }
-        }
-    }
-
-    let mut text = String::new();
-    for row in &rows {
-        let line: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        text.push_str(line.join("  ").trim_end());
-        text.push('\n');
-    }
-    text
 }
 
 /// Formats a duration compactly: `42s`, `3m07s`, `2h05m`.
@@ -87,8 +69,8 @@ mod tests {
 
     #[test]
     fn columns_are_aligned_without_escape_sequences_and_with_other_control_characters_as_dots() {
-        let rows = [vec!["NODE".into(), "ROLE".into()], vec!["esdb-\u{1b}[31m1\u{7}".into(), "é".into()]];
-        assert_eq!(columns(&rows), "NODE     ROLE\nesdb-1·  é\n");
+        let row = vec!["esdb-\u{1b}[31m1\u{202e}", "é"];
+        assert_eq!(screen::Screen::of_table(&["NODE", "ROLE"], [row]).to_string(), "NODE     ROLE\nesdb-1·  é\n");
     }
 
     #[test]

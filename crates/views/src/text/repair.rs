@@ -4,7 +4,9 @@ use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::lifecycle::state::State;
+use crate::text;
 use crate::text::commands::start_command;
+use crate::text::line::Text;
 
 /// A node that is down, with what is known about its instance.
 pub(crate) struct DownNode<'a> {
@@ -25,8 +27,8 @@ impl DownNode<'_> {
 
 /// How to bring back nodes that are down.
 pub(crate) struct Repair {
-    pub remedy: String,
-    pub command: Option<String>,
+    pub remedy: Text,
+    pub command: Option<Text>,
 }
 
 pub(crate) fn repair(down: &[DownNode<'_>], poll: Option<&ClusterPoll>, state: &State) -> Repair {
@@ -35,12 +37,12 @@ pub(crate) fn repair(down: &[DownNode<'_>], poll: Option<&ClusterPoll>, state: &
         let to_start = down.iter().filter(|node| node.is_stopped() || node.instance_state.is_none());
         let instances: Vec<&str> = to_start.filter_map(|node| node.instance.map(InstanceId::as_str)).collect();
         if instances.is_empty() {
-            return Repair { remedy: "start the instance".to_owned(), command: None };
+            return Repair { remedy: "start the instance".into(), command: None };
         }
 
         let command = start_command(poll, state, &instances);
         let them = if instances.len() == 1 { "it" } else { "them" };
-        return Repair { remedy: format!("start {them}: `{command}`"), command: Some(command) };
+        return Repair { remedy: text!("start {them}: `{}`", &command), command: Some(command.into()) };
     }
 
     let remedy = if let Some(terminated) = down.iter().find(|node| node.is_terminated()) {
@@ -50,5 +52,5 @@ pub(crate) fn repair(down: &[DownNode<'_>], poll: Option<&ClusterPoll>, state: &
     } else {
         "check that the instance and the server's service are running, and read the node's log".to_owned()
     };
-    Repair { remedy, command: None }
+    Repair { remedy: remedy.into(), command: None }
 }

@@ -1,89 +1,10 @@
-//! Text as data: lines and tables, with users' words apart from ours. A terminal lays it out without parsing it, and
-//! `Display` gives the text of a pipe.
-//!
-//! The plan, `status`, `list`, `history` and the tables are each a [`Screen`]. A terminal colours our words and
-//! completes the commands in them. Pass users' words as [`Text::quoted`], so that they are only wrapped.
+//! Lines and tables as data. A terminal lays them out without parsing them, and `Display` gives the text of a pipe.
 
 use std::fmt;
 
-use crate::domain::ids::UpdateId;
-use crate::text::{columns, plain};
-
-/// How much a screen shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
-    /// For a pipe: every column and detail.
-    Full,
-    /// For a terminal: the result, the nodes and the next step.
-    Short,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
-    /// Our words, which may suggest a command.
-    Own,
-    /// A user's words, which are only wrapped.
-    Quoted,
-    /// An update's id, which a terminal may abbreviate.
-    Id,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
-    pub kind: Kind,
-    pub text: String,
-}
-
-/// A line or a cell. It has no control characters.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Text(Vec<Part>);
-
-impl Text {
-    pub fn quoted(text: &str) -> Self {
-        Self::of(Kind::Quoted, text)
-    }
-
-    pub fn id(update: UpdateId) -> Self {
-        Self::of(Kind::Id, &update.to_string())
-    }
-
-    fn of(kind: Kind, text: &str) -> Self {
-        Self(vec![Part { kind, text: plain(text) }])
-    }
-
-    #[must_use]
-    pub fn then(mut self, more: impl Into<Self>) -> Self {
-        for part in more.into().0 {
-            match self.0.last_mut() {
-                Some(last) if last.kind == Kind::Own && part.kind == Kind::Own => last.text.push_str(&part.text),
-                _ => self.0.push(part),
-            }
-        }
-        self
-    }
-
-    pub fn parts(&self) -> &[Part] {
-        &self.0
-    }
-}
-
-impl From<&str> for Text {
-    fn from(text: &str) -> Self {
-        Self::of(Kind::Own, text)
-    }
-}
-
-impl From<String> for Text {
-    fn from(text: String) -> Self {
-        Self::of(Kind::Own, &text)
-    }
-}
-
-impl fmt::Display for Text {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|part| f.write_str(&part.text))
-    }
-}
+use crate::text::audience::Audience;
+use crate::text::line::Text;
+use crate::text::plain;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Block {
@@ -118,35 +39,94 @@ impl Screen {
         self.0.extend(other.0);
     }
 
+    /// Continues the last line with the first of `more`.
+    #[must_use]
+    pub fn then(mut self, more: impl Into<Self>) -> Self {
+        let mut more = more.into().0.into_iter().peekable();
+        if let Some(Block::Line(last)) = self.0.last_mut()
+            && let Some(Block::Line(first)) = more.next_if(|block| matches!(block, Block::Line(_)))
+        {
+            last.push(first);
+        }
+        self.0.extend(more);
+        self
+    }
+
     pub fn blocks(&self) -> &[Block] {
         &self.0
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The text of a pipe.
+    pub fn text(&self, audience: &Audience) -> String {
+        let mut text = String::new();
+        for block in &self.0 {
+            match block {
+                Block::Line(line) => text += &(audience.line(line) + "\n"),
+                Block::Table(rows) => {
+                    let row = |row: &Vec<Text>| Vec::from_iter(row.iter().map(|cell| audience.line(cell).into()));
+                    text.extend(
+                        aligned("", &Vec::from_iter(rows.iter().map(row))).iter().map(|line| format!("{line}\n")),
+                    );
+                }
+            }
+        }
+        text
+    }
+}
+
+impl From<Text> for Screen {
+    fn from(line: Text) -> Self {
+        Self::of_lines([line])
+    }
+}
+
+impl From<Vec<Text>> for Screen {
+    fn from(lines: Vec<Text>) -> Self {
+        Self::of_lines(lines)
+    }
+}
+
+impl From<&str> for Screen {
+    fn from(lines: &str) -> Self {
+        Self::of_lines(lines.split('\n'))
+    }
+}
+
+impl From<String> for Screen {
+    fn from(lines: String) -> Self {
+        lines.as_str().into()
     }
 }
 
 impl fmt::Display for Screen {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for block in &self.0 {
-            match block {
-                Block::Line(line) => writeln!(f, "{line}")?,
-                Block::Table(rows) => {
-                    let rows = rows.iter().map(|row| row.iter().map(Text::to_string).collect());
-                    f.write_str(&columns(&Vec::from_iter(rows)))?;
-                }
-            }
-        }
-        Ok(())
+        f.write_str(&self.text(&Audience::default()))
     }
 }
 
-/// Formats one indented line for each node, without titles. A column that is empty in every row is left out.
-pub fn node_lines(rows: &[Vec<String>]) -> Vec<String> {
-    let is_used = |column: usize| rows.iter().any(|row| row.get(column).is_some_and(|cell| !cell.is_empty()));
-    let mut kept = Vec::new();
+/// Aligns rows without titles, as lines that start with `indent`. A column that is empty in every row is left out.
+pub fn aligned(indent: &str, rows: &[Vec<Text>]) -> Vec<Text> {
+    let width = |cell: &Text| plain(cell.as_str()).chars().count();
+    let widest = |column: usize| rows.iter().filter_map(|row| row.get(column)).map(width).max().unwrap_or_default();
+    let widths = Vec::from_iter((0..rows.iter().map(Vec::len).max().unwrap_or_default()).map(widest));
+
+    let mut lines = Vec::new();
     for row in rows {
-        let cells = row.iter().enumerate().filter(|(column, _)| is_used(*column));
-        kept.push(Vec::from_iter(cells.map(|(_, cell)| cell.clone())));
+        let mut line = Text::default();
+        let mut gap = indent.to_owned();
+        for (cell, widest) in row.iter().zip(&widths).filter(|(_, widest)| **widest > 0) {
+            if width(cell) > 0 {
+                line = line.then(std::mem::take(&mut gap)).then(cell);
+            }
+            gap += &" ".repeat(widest - width(cell) + 2);
+        }
+        lines.push(line);
     }
-    columns(&kept).lines().map(|line| format!("  {line}")).collect()
+    lines
 }
 
 /// A duration in its largest unit: `3h`.

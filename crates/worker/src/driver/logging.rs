@@ -11,6 +11,7 @@ use crate::event::{Event, GroupResumed, GroupSuspended, GroupSuspensionRestored,
 use crate::lifecycle::state::State;
 use crate::lifecycle::steps::Waiting;
 use crate::views::timeline::essence;
+use jiff::tz::TimeZone;
 
 /// An ordinary wait is logged only after this long, because most waits end within seconds.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
@@ -19,7 +20,7 @@ const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
 fn log_recorded(event: &Event) {
     let fact = event.type_name();
     let node = event.node().map(NodeName::as_str);
-    let what = essence(event);
+    let what = essence(event, &TimeZone::UTC);
 
     match level_of_event(event) {
         Level::ERROR => tracing::error!(fact, node, what, "recorded"),

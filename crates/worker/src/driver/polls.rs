@@ -66,7 +66,9 @@ impl Driver {
     async fn query_freeze(&mut self) {
         let wall = self.worker.clock.wall();
         let active = match read_freeze(&*self.worker.log, &self.cluster, wall).await {
-            Ok(Some((revision, freeze))) => Ok(Some(ActiveFreeze::new(revision, freeze.told(&self.cluster, wall)))),
+            Ok(Some((revision, freeze))) => {
+                Ok(Some(ActiveFreeze::new(revision, freeze.told(&self.cluster, wall).as_str().to_owned())))
+            }
             Ok(None) => Ok(None),
             Err(error) => Err(error.to_string()),
         };

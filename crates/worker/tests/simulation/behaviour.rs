@@ -4,8 +4,7 @@ use std::cell::RefCell;
 use std::io::{self, Write};
 
 use esdb_rollout_core::update::History;
-use esdb_rollout_views::screen::Form;
-use esdb_rollout_views::timeline;
+use esdb_rollout_views::{Audience, timeline};
 use sha2::{Digest, Sha256};
 use tracing::Level;
 
@@ -48,8 +47,8 @@ pub fn hash_of(played: &Played) -> String {
         }
 
         hash.update(format!("{update} {entries:?}"));
-        for form in [Form::Full, Form::Short] {
-            hash.update(format!("{:?}", timeline::screen(&history, form, &jiff::tz::TimeZone::UTC)));
+        for is_brief in [false, true] {
+            hash.update(format!("{:?}", timeline::screen(&history, &Audience { is_brief, ..Audience::default() })));
         }
     }
 

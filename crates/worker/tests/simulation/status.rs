@@ -11,7 +11,6 @@ use esdb_rollout_core::update::{History, Service};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::frame::Steps;
 use esdb_rollout_views::notice::Notice;
-use esdb_rollout_views::screen::Form;
 use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -127,8 +126,7 @@ impl StatusCheck {
         // For `behaviour_hash`. The screens are only rendered if this level is enabled.
         tracing::trace!(
             account = %json!(account),
-            full = %account.frame(Form::Full, Steps::Shown),
-            frame = %account.frame(Form::Short, Steps::Shown),
+            full = %account.frame(Steps::Shown),
             live = %account.live_screen(&Default::default()),
         );
 
@@ -148,7 +146,7 @@ impl StatusCheck {
     /// Checks the steps for a login that may not write, both beside the update's process and if that died now.
     fn check_read_only_advice(&self, is_reader_told: bool, checker: &mut Checker, w: &World) {
         let mut attended = LiveObservations::default();
-        attended.is_read_only = is_reader_told;
+        attended.audience.is_read_only = is_reader_told;
         let mut dead_worker = attended.clone();
         dead_worker.silent = Some(60.0);
         let dead_apply = attended.clone().after_exit();
@@ -164,7 +162,11 @@ impl StatusCheck {
             let steps = account.status.steps.iter().chain(account.failure.iter().flat_map(|failure| &failure.steps));
             let commands = Vec::from_iter(steps.filter_map(|step| step.command.as_deref()));
 
-            if commands.iter().any(|command| command.starts_with("esdb-rollout ")) {
+            let is_for_the_reader = |line: &&str| line.contains(": esdb-rollout ") && !line.contains("an operator");
+            let advice = account.to_string();
+            let mut steps =
+                advice.lines().filter(|line| ["Next: ", "Then: ", "Or: "].iter().any(|label| line.starts_with(label)));
+            if steps.any(|line| is_for_the_reader(&line)) {
                 checker.violation("advice", w.now(), format!("a step needs write access: {account}"));
             }
             if let Some(instance) = &stopped_voter

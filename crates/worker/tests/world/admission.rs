@@ -16,6 +16,7 @@ use esdb_rollout_store::checkpoint::{self, Checkpoint};
 use esdb_rollout_store::requests::submit;
 use esdb_rollout_store::status::StatusReader;
 use esdb_rollout_store::tracked::Tracked;
+use esdb_rollout_views::Suggestion;
 use esdb_rollout_worker::{StartPoint, Stop, Worker};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -285,7 +286,8 @@ async fn the_advice_on_a_booking_claims_no_missing_worker_and_repeats_no_past_ti
     assert_eq!(reader.heard.held_back, None);
 
     let now = rig.clock.wall();
-    let [before, after] = [now, now + 60 * MINUTE].map(|at| tracked.booking().unwrap().command(at));
+    let [before, after] = [now, now + 60 * MINUTE]
+        .map(|at| Suggestion::book_instead(tracked.update, &tracked.booking().unwrap().again(at)).to_string());
     assert!(before.ends_with(&format!("--not-before {LATER}")), "{before}");
     assert!(after.contains("--start-within") && !after.contains("--not-before"), "{after}");
 }

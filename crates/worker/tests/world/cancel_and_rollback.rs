@@ -284,7 +284,7 @@ async fn a_rollback_of_a_paused_update_starts_immediately_and_can_itself_be_paus
     let paused = rig.read().await;
     assert!(paused.state().end.is_none(), "{paused}");
     let remedy = held_by_a_person(rig.update, paused.state(), paused.recorded()).and_then(|why| why.remedy);
-    assert_eq!(remedy, Some(format!("to continue: `esdb-rollout resume {}`", rig.update)));
+    assert_eq!(remedy.unwrap(), format!("to continue: `esdb-rollout resume {}`", rig.update));
 
     rig.append(ResumeRequested::default().into(), 5).await;
     let stream = rig.until_end(LIMIT).await;

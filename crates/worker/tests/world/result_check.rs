@@ -54,7 +54,7 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
         let apply = "esdb-rollout apply --cluster prod --target-type m6i.xlarge";
         assert!(rig.read().await.state().needs_a_person(), "{text}");
         assert!(text.contains(&format!("`{apply} --supersede {}`", rig.update)), "{text}");
-        assert!(text.contains("RECORDED"), "{text}");
+        assert!(text.contains("  m6i.large, not m6i.xlarge  "), "{text}");
 
         if is_repaired {
             set_replica_to(&rig, TARGET).await;
@@ -71,8 +71,7 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
 
         assert_eq!(text.contains("esdb-4 was changed to m6i.large"), !is_repaired, "{text}");
         assert_eq!(text.contains(&format!("`{apply}`")), !is_repaired, "{text}");
-        assert!(text.contains("LEFT AS"), "{text}");
-        assert!(!text.contains("RECORDED"), "{text}");
+        assert_eq!(text.contains("  m6i.large, not m6i.xlarge  "), !is_repaired, "{text}");
     }
 }
 

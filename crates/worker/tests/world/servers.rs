@@ -165,7 +165,7 @@ async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
     let spec = Spec::new(Operation::Restart).into();
     let assessment = assess(&rig, Operation::Restart, &request).await;
     let plan = PlanView::new(&request, spec, &assessment, vec![], HookNames::default(), None, rig.clock.wall());
-    assert!(plan.text(true).contains("\nserver version: 24.10.14\n"), "{}", plan.text(true));
+    assert!(plan.text(true).contains("\nVersions      24.10.14\n"), "{}", plan.text(true));
     assert_eq!(json!(plan)["serverVersions"]["esdb-4"], "24.10.14");
 
     rig.world.with(|w| (0..4).for_each(|n| w.install(n, "26.0.3")));

@@ -9,7 +9,7 @@ use crate::app::access::restrict::Restricting;
 use crate::app::failure::Failure;
 use crate::cli::commands::init::request_row;
 use crate::cli::output::advice::Denial;
-use crate::cli::output::print::{note, print, print_screen};
+use crate::cli::output::print::{PLAIN, note, warn};
 use crate::codec::access::{ADMINS_INIT, GROUP, Method};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, INDEX_STREAM, NEXT_STREAM, StreamName};
@@ -17,8 +17,8 @@ use crate::ports::{AppendError, Clock};
 use crate::store::locks::test_append;
 use crate::store::mark;
 use crate::store::tracked::Tracked;
-use crate::views::plain;
 use crate::views::screen::Screen;
+use crate::views::{Text, plain, text};
 
 /// Nodes apply new policies asynchronously.
 const POLICY_DELAY: Duration = Duration::from_millis(1500);
@@ -41,7 +41,7 @@ pub(super) async fn check_user(
     if !needs.is_empty() {
         let denial = Denial { user: user.name, needs, supports_policies: false, method: Some(restricting.method) };
         return Err(Failure::refused(format!("write access was not restricted, because then {}", denial.summary()))
-            .with_remedy(format!("run this command first: {}", denial.fix(config))));
+            .with_remedy(text!("run this command first: {}", denial.fix(config))));
     }
 
     if restricting.method == Method::DefaultAcl || user.grantee().is_operator() == Some(true) {
@@ -59,7 +59,7 @@ async fn test_membership(restricting: &Restricting<'_>, user: &StoreUser<'_>, dr
             .with_remedy("set `credentials_file` under [store] to that user, so that its access can be tested"));
     };
     if dry_run {
-        return print(&format!("Would test whether user {name} is an operator."));
+        return PLAIN.print(format!("Would test whether user {name} is an operator."));
     }
 
     restricting.restrict_the_index().await?;
@@ -81,11 +81,12 @@ pub(super) async fn check_foreign_streams(restricting: &Restricting<'_>, is_admi
     let names = Vec::from_iter(streams.iter().map(StreamName::as_str)).join(", ");
     let found = format!("another program has written to {names}, and the restriction denies it further writes");
     if is_admin {
-        note(&format!("warning: {found}. If it needs them, restore its access, and {SEPARATE_STORE}."));
+        warn(&format!("{found}. If it needs them, restore its access, and {SEPARATE_STORE}."));
         return Ok(());
     }
-    Err(Failure::refused(format!("write access was not restricted, because {found}")).with_remedy(format!(
-        "{SEPARATE_STORE}; or if no application needs that access, let an admin run {ADMINS_INIT}"
+    Err(Failure::refused(format!("write access was not restricted, because {found}")).with_remedy(text!(
+        "{SEPARATE_STORE}; or if no application needs that access, let an admin run {}",
+        Text::stored(ADMINS_INIT)
     )))
 }
 
@@ -124,7 +125,7 @@ pub(super) fn report(
     let is_new = !restricting.new_clusters().is_empty();
     let names = Vec::from_iter(clusters.keys().map(ClusterName::as_str)).join(", ");
     let operators = format!("admins, $ops and the group {GROUP}");
-    print(&match restricting.method {
+    PLAIN.print(match restricting.method {
         Method::DefaultAcl => "The default ACL already keeps other users from controlling updates.".to_owned(),
         _ if !is_new => format!("The updates of {names} are already restricted to {operators}."),
         _ if dry_run => format!("Would restrict the updates of {names} to {operators}."),
@@ -139,7 +140,7 @@ pub(super) fn report(
     if !updates.is_empty() {
         note("These earlier requests stay valid. Cancel any that no operator made:");
         let rows = updates.iter().map(|tracked| request_row(tracked, clock));
-        print_screen(&Screen::of_table(&["UPDATE", "REQUESTED", "CLUSTER", "OPERATION", "BY"], rows))?;
+        PLAIN.print(Screen::of_table(&["UPDATE", "REQUESTED", "CLUSTER", "OPERATION", "BY"], rows))?;
     }
     Ok(())
 }

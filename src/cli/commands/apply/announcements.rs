@@ -1,11 +1,11 @@
 //! Says what `apply` is about to run, which process runs it, and with what risks.
 
 use super::{Apply, notice};
-use crate::cli::output::print::{form, note};
+use crate::cli::output::print::note;
 use crate::event::{Spec, UpdateRequested};
 use crate::store::tracked::Tracked;
 use crate::views::operation::erasure_cut_off;
-use crate::views::plain;
+use crate::views::{plain, text};
 use crate::worker::session::POLL_INTERVAL;
 
 impl Apply<'_> {
@@ -17,9 +17,9 @@ impl Apply<'_> {
 
         if !self.args.is_offered {
             if state.cancelled.is_some() {
-                note(&format!("finishing the cancellation of update {update}"));
+                self.client.note(text!("finishing the cancellation of update {}", update));
             } else {
-                note(&format!("continuing update {update}: {}", self.headline(tracked)));
+                self.client.note(text!("continuing update {}: {}", update, self.headline(tracked)));
             }
         }
         if let Some(what) = erasure_cut_off(&request.spec.operation, request, requested_at) {
@@ -40,10 +40,10 @@ impl Apply<'_> {
             return;
         }
 
-        let clock = self.foreground.clock();
-        let is_certain = !self.foreground.expects_a_worker || !self.heartbeats.is_listening(clock.now());
+        let clock = self.client.clock;
+        let is_certain = !self.client.config.standing_worker || !self.heartbeats.is_listening(clock.now());
         if !self.args.is_offered {
-            note(&notice::risk(&spec.operation, is_certain, form()));
+            self.client.note(notice::risk(&spec.operation, is_certain));
         }
 
         let end = notice::estimated_end(request, node_seconds.into_iter(), clock.wall());
@@ -51,13 +51,13 @@ impl Apply<'_> {
             && !spec.operation.leaves_the_node_serving()
             && let Some(warning) = notice::credentials_warning(expiry, end, clock)
         {
-            note(&warning);
+            self.client.note(warning);
         }
     }
 
     /// Waits until it is known which process runs the update, and says what Ctrl-C does.
     pub(super) async fn announce_runner(&self, spec: &Spec) {
-        while self.heartbeats.is_listening(self.foreground.clock().now()) {
+        while self.heartbeats.is_listening(self.client.clock.now()) {
             tokio::time::sleep(POLL_INTERVAL / 5).await;
         }
 
@@ -68,13 +68,11 @@ impl Apply<'_> {
             ))),
             None => {
                 // Otherwise these warnings came with the plan.
-                if self.foreground.expects_a_worker {
-                    for warning in self.foreground.known_commands.missing_programs(spec, &self.cluster) {
-                        note(&warning);
-                    }
+                if self.client.config.standing_worker {
+                    self.client.note(self.known_commands.missing_programs(spec, &self.cluster));
                 }
                 if !self.args.is_offered {
-                    note(&notice::if_interrupted(&spec.operation, form()));
+                    self.client.note(notice::if_interrupted(&spec.operation));
                 }
             }
         }

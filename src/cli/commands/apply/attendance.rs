@@ -8,22 +8,19 @@ use tokio::sync::watch;
 
 use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
-use super::{Apply, ApplyArgs, CHECKING_MEMBERS, members_unknown, note_if_slow, prompt};
+use super::{Apply, ApplyArgs, CHECKING_MEMBERS, members_unknown, note_if_slow};
 use crate::app::failure::Failure;
-use crate::app::unfinished::recover_command;
 use crate::cli::commands::worker::worker_failure;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::{Follow, Follower, UNREADABLE, store_lost};
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{form, note};
-use crate::cli::output::status::{as_typed, run_command, show_status};
+use crate::cli::output::print::note;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
 use crate::store::tracked::Tracked;
 use crate::views::current_node::last_known;
-use crate::views::screen::Form;
 use crate::views::trouble::UpdateStatus;
-use crate::views::{plain, steps};
+use crate::views::{Suggestion, Text, steps, text};
 use crate::worker::session::{Options, Runner, Session, View};
 use crate::worker::{WorkerError, advance_checkpoint};
 
@@ -34,28 +31,28 @@ pub(super) struct Attendance<'a> {
     apply: &'a Apply<'a>,
     session: Session<'a>,
     view: watch::Receiver<View>,
-    follower: Follower,
+    follower: Follower<'a>,
     waits: WaitReporter,
 }
 
 impl<'a> Attendance<'a> {
     pub fn new(apply: &'a Apply<'a>, tracked: Tracked) -> Self {
-        let Apply { foreground, cluster, handle, heartbeats, .. } = apply;
+        let Apply { client, foreground, cluster, handle, heartbeats, .. } = apply;
         let update = tracked.update;
 
         let runner = Runner {
             cluster: cluster.clone(),
             handle,
             new_worker: Box::new(|| (foreground.new_worker(cluster), foreground.commands.clone())),
-            why: apply.args.reason(foreground.log().origin()),
+            why: apply.args.reason(client.log.origin()),
         };
-        let ports = (foreground.log(), foreground.clock());
+        let ports = (client.log, client.clock);
         let mut session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));
         session.keeps_booking = apply.args.update.is_some();
 
         let ApplyArgs { timeout, stay, output, .. } = *apply.args;
         let mut follower =
-            Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked, apply.config);
+            Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked, *client);
         let waits = WaitReporter::new(&mut follower, apply.args.verbose);
         Self { apply, view: session.view(), session, waits, follower }
     }
@@ -67,9 +64,8 @@ impl<'a> Attendance<'a> {
 
     /// The status of an update that has just ended.
     pub async fn final_status(&mut self) -> UpdateStatus {
-        let foreground = self.apply.foreground;
-        Box::pin(self.follower.read_at_exit(false, false, foreground.log(), foreground.clock())).await;
-        self.follower.status(foreground.clock())
+        Box::pin(self.follower.read_at_exit(false, false)).await;
+        self.follower.status()
     }
 
     /// Whether a live process other than this one runs the update.
@@ -103,7 +99,6 @@ impl<'a> Attendance<'a> {
     async fn attend(&mut self, goal: Goal, supersedes: bool) -> Ending {
         let Self { apply, session, view, follower, waits } = self;
         let foreground = apply.foreground;
-        let clock = foreground.clock();
         let options = if goal == Goal::Finish {
             Options { goal, stays: apply.args.stay, deadline: apply.deadline() }
         } else {
@@ -140,7 +135,7 @@ impl<'a> Attendance<'a> {
             never = suspension => match never {},
             () = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Exit) => Ending::Interrupted,
             ending = running => ending,
-            never = waits.report(view.clone(), clock) => match never {},
+            never = waits.report(view.clone(), apply.client) => match never {},
             never = advancing, if goal != Goal::Guard => match never {},
         };
         self.catch_up();
@@ -154,7 +149,7 @@ impl<'a> Attendance<'a> {
             biased;
             result = other => result,
             never = session.guard() => match never {},
-            never = waits.report_recoveries(view.clone(), apply.foreground.clock(), prompt::show_question) => match never {},
+            never = waits.report_recoveries(view.clone(), apply.client, || apply.question.show()) => match never {},
         };
         self.catch_up();
         result
@@ -173,8 +168,7 @@ impl<'a> Attendance<'a> {
     /// Fails if the event store is lost or the worker cannot continue.
     pub async fn conclude(mut self, ending: Ending) -> Result<Exit, Failure> {
         let foreground = self.apply.foreground;
-        let log = foreground.log();
-        let clock = foreground.clock();
+        let client = self.apply.client;
         let view = self.view.borrow().clone();
         // No advice about such an update applies to this machine's cluster.
         if let Some(error) = self.session.worker_error.take_if(|error| matches!(error, WorkerError::OtherCluster(_))) {
@@ -182,7 +176,7 @@ impl<'a> Attendance<'a> {
         }
 
         let failure = match ending {
-            Ending::StoreLost => Some(store_lost(&view, clock)),
+            Ending::StoreLost => Some(store_lost(&view, client.clock)),
             Ending::WorkerFailed => self.session.worker_error.take().map(worker_failure),
             _ => None,
         };
@@ -190,18 +184,18 @@ impl<'a> Attendance<'a> {
         // After a forced exit, do not wait for the event store.
         let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
         let shows_status = failure.is_none() && !is_forced;
-        // A terminal's status says whether every node is in service.
-        if shows_status && form() == Form::Short {
+        // The status says whether every node is in service.
+        let output = self.apply.args.output;
+        if shows_status && output == Output::Table {
             Box::pin(self.session.ensure_poll()).await;
         }
-        // A pipe's status of a completed update has no lines about the cluster.
-        let poll = if ending == Ending::Completed && form() == Form::Full { None } else { self.session.poll() };
+        let poll = if ending == Ending::Completed && output == Output::Json { None } else { self.session.poll() };
 
         let mut account = None;
         let mut notes = Vec::new();
         if shows_status {
-            Box::pin(self.follower.read_at_exit(false, !view.is_watched_by_another, log, clock)).await;
-            let (status, more) = Box::pin(self.follower.finish(poll, log, clock)).await;
+            Box::pin(self.follower.read_at_exit(false, !view.is_watched_by_another)).await;
+            let (status, more) = Box::pin(self.follower.finish(poll)).await;
             account = Some(status);
             notes = more;
         } else {
@@ -210,25 +204,24 @@ impl<'a> Attendance<'a> {
 
         match ending {
             Ending::MembersUnknown => notes.push(members_unknown(poll)),
-            Ending::Unreadable => notes.push(UNREADABLE.to_owned()),
+            Ending::Unreadable => notes.push(UNREADABLE.into()),
             _ => {}
         }
-        let output = self.apply.args.output;
         let shown = account.as_ref().filter(|_| output == Output::Table);
         if self.apply.args.id.is_some() && Exit::of_ending(ending) == Exit::Refused {
-            notes.push("This ID stays rejected. To request the update again, pass another --id.".to_owned());
+            notes.push("This ID stays rejected. To request the update again, pass another --id.".into());
         }
         notes.extend(self.node_out_of_service_warning(&view));
         notes.extend(self.advice(shown, ending == Ending::NodeNotRunning));
 
-        match &account {
+        match account {
             Some(account) => {
                 // The terminal may be gone, which must not hide the update's exit code.
-                if let Err(error) = ignore_broken_pipe(show_status(account, notes, output)) {
+                if let Err(error) = ignore_broken_pipe(client.out.status(account, notes, output)) {
                     note(&format!("cannot print the final status: {error}"));
                 }
             }
-            None => notes.iter().for_each(|line| note(line)),
+            None => client.note(notes),
         }
 
         match failure {
@@ -237,7 +230,7 @@ impl<'a> Attendance<'a> {
         }
     }
 
-    fn node_out_of_service_warning(&self, view: &View) -> Option<String> {
+    fn node_out_of_service_warning(&self, view: &View) -> Option<Text> {
         let node = view.node_out_of_service.as_ref()?;
         let is_left_to_standing_worker = view.has_standing_worker && !view.holds_lease;
         if is_left_to_standing_worker {
@@ -247,23 +240,22 @@ impl<'a> Attendance<'a> {
         let known = last_known(view.history.update(), node);
         // The steps have the command, unless the node belongs to a superseded update or another process may act.
         let advice = if !view.is_watched_by_another && view.history.update().node_is_out_of_service() {
-            String::new()
+            Text::default()
         } else {
-            format!(". Unless a worker is running, run: {}", recover_command(&self.apply.cluster))
+            text!(". Unless a worker is running, run: {}", Suggestion::Recover(self.apply.cluster.clone()))
         };
-        Some(plain(&format!("WARNING: {known} when the update was last read{advice}")))
+        Some(Text::warning(text!("{known} when the update was last read{}", advice)))
     }
 
     /// Says what to do about the update if it has not ended.
     pub async fn note_next_step(&mut self) {
-        let foreground = self.apply.foreground;
         let is_left_unattended = !self.is_watched_by_another();
-        Box::pin(self.follower.read_at_exit(false, is_left_unattended, foreground.log(), foreground.clock())).await;
-        self.advice(None, false).iter().for_each(|line| note(line));
+        Box::pin(self.follower.read_at_exit(false, is_left_unattended)).await;
+        self.apply.client.note(self.advice(None, false));
     }
 
     /// The same, without repeating the status that was `shown`.
-    fn advice(&self, shown: Option<&UpdateStatus>, is_member_down: bool) -> Vec<String> {
+    fn advice(&self, shown: Option<&UpdateStatus>, is_member_down: bool) -> Vec<Text> {
         let tracked = self.tracked();
         let update = tracked.update;
         let is_watched = self.is_watched_by_another();
@@ -272,39 +264,28 @@ impl<'a> Attendance<'a> {
         }
 
         if tracked.booking().is_some() {
-            let mut lines = vec![format!("the booking remains. To cancel it: esdb-rollout cancel {update}")];
+            let mut lines = vec![text!("the booking remains. To cancel it: {}", Suggestion::Cancel(update))];
             if !is_watched {
-                lines.push(format!("Without a standing worker, it runs only under: {}", run_command(update)));
+                lines.push(text!("Without a standing worker, it runs only under: {}", Suggestion::Run(update)));
             }
             return lines;
         }
 
-        let not_ended = "the update has not ended";
         let mut lines = Vec::new();
-        let has_steps = shown.is_some_and(|shown| !shown.status.steps.is_empty());
-        if has_steps {
-            // In the short form, the headline has the state, and the steps follow.
-            if form() == Form::Full {
-                lines.push(not_ended.to_owned() + "; follow the steps above");
-            }
-        } else {
-            let mut account = self.follower.status(self.apply.foreground.clock());
-            // `resume` must first read the update.
-            if self.view.borrow().outage.is_none() {
-                account = as_typed(&account);
-            }
-            lines.push(not_ended.to_owned());
-            lines.extend(steps::lines(&account.status.steps));
+        if shown.is_none_or(|shown| shown.status.steps.is_empty()) {
+            let account = self.follower.status();
+            lines.push("the update has not ended".into());
+            lines.extend(steps::lines(&account.status.steps, &account.audience));
         }
 
         if is_watched {
-            lines.push(format!("To watch it: esdb-rollout watch {update}"));
+            lines.push(text!("To watch it: {}", Suggestion::Watch(update)));
         } else if shown.is_none_or(|shown| shown.status.unwatched().is_none()) {
-            lines.push("Until then nothing watches the cluster, so a node that fails raises no alert.".to_owned());
+            lines.push("Until then nothing watches the cluster, so a node that fails raises no alert.".into());
         }
         if is_member_down {
-            lines.push(format!("A member is down. If it needs another type, request that with: --supersede {update}"));
-            lines.push(format!("If it cannot be repaired, first run: esdb-rollout cancel {update}"));
+            lines.push(text!("A member is down. If it needs another type, request that with: --supersede {update}"));
+            lines.push(text!("If it cannot be repaired, first run: {}", Suggestion::Cancel(update)));
         }
         lines
     }

@@ -5,25 +5,25 @@ use std::sync::atomic::Ordering;
 use futures::FutureExt;
 
 use super::task::requested_earlier;
-use super::{Apply, Foreground, NOTHING_STARTED, note_if_slow, prompt, waits};
+use super::{Apply, Foreground, NOTHING_STARTED, note_if_slow, waits};
 use crate::app::failure::Failure;
 use crate::app::first_write::{self, Candidate, FirstWrite};
 use crate::app::plan::{PlanTarget, make_plan};
 use crate::app::request::Submission;
 use crate::app::submit;
+use crate::cli::client::Client;
 use crate::cli::commands::plan;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::not_submitted;
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::output::print::{form, note, print};
+use crate::cli::output::print::{note, print_json, warn};
 use crate::cli::queries::first_write::confirm as confirm_first_write;
 use crate::cli::queries::permissions::check_first_write;
 use crate::event::Spec;
 use crate::ports::ReadError;
 use crate::store::tracked::Tracked;
 use crate::views::plan::PlanView;
-use crate::views::screen::Form;
 use crate::worker::neighbours;
 
 /// The result of showing a plan.
@@ -48,35 +48,34 @@ impl Apply<'_> {
 
     async fn ask_about_plan(&self, submission: &Submission) -> Result<Confirmation, Failure> {
         let spec = &submission.request.spec;
-        let Foreground { worker, known_commands, .. } = self.foreground;
-        let log = self.foreground.log();
-        let clock = self.foreground.clock();
+        let Self { foreground: Foreground { worker, .. }, known_commands, .. } = self;
+        let Client { log, clock, .. } = self.client;
 
         let checked = submit::check(submission, known_commands, log, clock).await;
         checked.map_err(|error| not_submitted(error, &submission.request))?;
 
         let target = PlanTarget { cluster: self.handle, neighbours: &neighbours(&worker.clusters, &self.cluster) };
-        let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
+        let ahead = plan::note_ahead(&self.cluster, self.client);
         let local_refusal = async {
             let refusal = known_commands.local_refusal(spec, &self.cluster, log, clock).await;
-            refusal.or(Box::pin(check_first_write(self.config, &self.cluster, log)).await)
+            refusal.or(Box::pin(check_first_write(self.client.config, &self.cluster, log)).await)
         };
-        let queued = plan::note_queued(&self.cluster, Some(&submission.request), log, clock);
+        let queued = plan::note_queued(&self.cluster, Some(&submission.request), self.client);
         let refusal = futures::future::join3(queued, ahead, local_refusal).map(|((), (), refusal)| refusal);
         let planning = make_plan(submission, known_commands, target, log, &worker.clock, refusal);
         // This loads the credentials, which may take longer than the plan's checks allow.
-        let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
+        let expiry = self.foreground.credentials_expiry(&self.cluster).await;
         let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
-        if let Some(tracked) = requested_earlier(worker, self.args.id, submission).await? {
+        if let Some(tracked) = requested_earlier(self.client, self.args.id, submission).await? {
             return Ok(Confirmation::Exists(Box::new(tracked)));
         }
 
-        self.show(&plan::screen(&plan, &sizes, self.args.verbose))?;
+        self.show(plan::screen(&plan, &sizes, self.args.verbose, self.client))?;
         let ends_with_a_label = plan.ends_with_a_label() && !self.args.verbose;
         let is_refused = plan.is_refused();
         if is_refused || !plan.has_work() {
             if self.args.output == Output::Json {
-                ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
+                ignore_broken_pipe(print_json(&plan))?;
             }
             if is_refused {
                 self.note_first_writes(spec).await;
@@ -84,7 +83,7 @@ impl Apply<'_> {
             return Ok(if is_refused { Confirmation::Refused } else { Confirmation::NothingToDo });
         }
 
-        if form() == Form::Short && !ends_with_a_label {
+        if !ends_with_a_label {
             note("");
         }
         self.note_local_warnings(spec);
@@ -95,9 +94,9 @@ impl Apply<'_> {
         let is_announced = announcing.as_mut().now_or_never().is_some();
 
         for write in self.first_writes(spec).await? {
-            confirm_first_write(&write, self.config, self.keyboard()).await?;
+            confirm_first_write(&write, self.client.config, self.keyboard()).await?;
             if let Some(cluster) = write.cluster() {
-                (self.foreground.on_consent)(cluster);
+                self.foreground.commands.allow_writes_to(cluster);
             }
         }
 
@@ -119,33 +118,27 @@ impl Apply<'_> {
             allows_writes: commands.may_write_to(name),
         });
         let probed = if spec.probe.is_some() { Some(&self.cluster) } else { None };
-        first_write::of_command(self.foreground.log(), &Vec::from_iter(clusters), probed, &**commands).await
+        first_write::of_command(self.client.log, &Vec::from_iter(clusters), probed, &**commands).await
     }
 
     /// Completes the list of what a refused request needs.
     async fn note_first_writes(&self, spec: &Spec) {
         for warning in first_write::warnings(self.first_writes(spec).await) {
-            note(&format!("warning: {warning}"));
+            warn(&warning);
         }
     }
 
     /// Prints the warnings about this machine's commands and its write probe.
     fn note_local_warnings(&self, spec: &Spec) {
-        for warning in self.foreground.known_commands.local_warnings(spec, &self.cluster) {
-            note(&warning);
-        }
-        if spec.probe.is_some()
-            && let Some(warning) = self.foreground.probe_warnings.get(&self.cluster)
-        {
-            note(warning);
-        }
+        self.client.note(self.known_commands.local_warnings(spec, &self.cluster));
+        plan::warn_of_probe(spec, &self.cluster, self.client.config);
     }
 
     pub(super) async fn confirm(&self, question: &str, outcome: &str) -> Result<(), Failure> {
         let is_idle = || self.keyboard().is_some_and(Keyboard::is_idle);
         let was_idle = is_idle();
         if !self.args.yes {
-            prompt::confirm(question, outcome, was_idle).await?;
+            self.question.confirm(question, outcome, was_idle).await?;
         }
         self.is_at_keyboard.store(was_idle && is_idle(), Ordering::Relaxed);
         Ok(())

@@ -7,14 +7,15 @@ use tokio::sync::watch;
 
 use super::Apply;
 use crate::app::append::append_command;
+use crate::cli::client::Client;
 use crate::cli::follow::Follower;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::output::print::{note, note_screen};
+use crate::cli::output::print::note;
 use crate::domain::ids::Revision;
 use crate::event::ApprovalGranted;
 use crate::views::frame::Steps;
-use crate::views::screen::Form;
+use crate::views::screen::Screen;
 use crate::worker::session::View;
 
 /// How the question at a gate ended.
@@ -27,7 +28,7 @@ enum GateAnswer {
 
 impl Apply<'_> {
     /// Shows the progress, and asks at each gate that the session names. Returns if an approval is not given.
-    pub(super) async fn show_and_ask(&self, follower: &mut Follower, view: &watch::Receiver<View>) {
+    pub(super) async fn show_and_ask(&self, follower: &mut Follower<'_>, view: &watch::Receiver<View>) {
         let mut asked = None;
         loop {
             let gate = self.show_progress_during(follower, view, next_gate(view, asked)).await;
@@ -54,13 +55,11 @@ impl Apply<'_> {
         &self,
         gate: Revision,
         keyboard: &Keyboard,
-        follower: &mut Follower,
+        follower: &mut Follower<'_>,
         view: &watch::Receiver<View>,
     ) -> bool {
-        let log = self.foreground.log();
-        let clock = self.foreground.clock();
-        let account = follower.status(clock);
-        note_screen(&account.frame(Form::Short, Steps::Omitted));
+        let Client { log, clock, .. } = self.client;
+        self.client.note(follower.status().frame(Steps::Omitted));
 
         let answer = async {
             tokio::select! {
@@ -83,7 +82,7 @@ impl Apply<'_> {
                 let granted = ApprovalGranted { answers: gate, check: None, node: None, until: None, by, why: None };
                 let stored = append_command(log, clock, follower.tracked.update, &granted.into()).await;
                 if let Err(failure) = &stored {
-                    note(&format!("cannot store the approval: {failure}"));
+                    self.client.note(Screen::from("cannot store the approval: ").then(failure.screen()));
                 }
                 stored.is_ok()
             }
@@ -93,17 +92,15 @@ impl Apply<'_> {
     /// Shows the progress until `other` completes.
     async fn show_progress_during<T>(
         &self,
-        follower: &mut Follower,
+        follower: &mut Follower<'_>,
         view: &watch::Receiver<View>,
         other: impl Future<Output = T>,
     ) -> T {
-        let log = self.foreground.log();
-        let clock = self.foreground.clock();
         tokio::select! {
             biased;
             // The event that withdraws a question is left to the live display.
             result = other => result,
-            _ = Box::pin(follower.show_changes(view.clone(), log, clock)) => unreachable!("the events go to stderr"),
+            _ = Box::pin(follower.show_changes(view.clone())) => unreachable!("the events go to stderr"),
         }
     }
 }

@@ -14,7 +14,8 @@ mod confirmation;
 mod foreground;
 mod gates;
 pub(crate) mod interrupts;
-pub(crate) mod notice;
+mod notice;
+pub(crate) mod notifications;
 mod other_update;
 mod prompt;
 mod supersede;
@@ -31,12 +32,15 @@ use self::attendance::Attendance;
 use self::confirmation::Confirmation;
 pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
+use self::prompt::Question;
 pub(crate) use self::task::Task;
 use self::task::requested_earlier;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::submit::{SeenCluster, submit};
 use crate::app::unfinished::{abandoned_request, is_same_request, unfinished_update};
+use crate::app::validation::KnownCommands;
+use crate::cli::client::Client;
 use crate::cli::commands::init::initialise;
 use crate::cli::commands::plan;
 use crate::cli::commands::status::ClusterOnly;
@@ -45,10 +49,7 @@ use crate::cli::follow::response::not_submitted;
 use crate::cli::output::display::{ShownWait, UpdateDisplay};
 use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::output::print::{note, note_screen, print, print_screen};
-use crate::cli::output::status::show_status;
-use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::queries::heard::read_status;
+use crate::cli::output::print::{note, print_json, warn};
 use crate::cli::queries::other_names;
 use crate::cli::queries::read_only::refusal_if_denied;
 use crate::config::Config;
@@ -60,14 +61,13 @@ use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::lifecycle::state::State;
 use crate::store::names::latest_planned;
-use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
 use crate::views::frame::Steps;
-use crate::views::plain;
 use crate::views::plan::PlanView;
-use crate::views::screen::{Form, Screen};
+use crate::views::screen::Screen;
 use crate::views::status::Status;
 use crate::views::update_state::UpdateState;
+use crate::views::{Suggestion, Text, plain, text};
 use crate::worker::session::{Heartbeats, MemberCheck};
 use crate::worker::{ClusterHandle, ClusterPoller};
 
@@ -75,13 +75,13 @@ const NOTHING_STARTED: &str = "nothing was started";
 const CHECKING_MEMBERS: &str = "checking for up to 10 s whether every member is running";
 
 /// The explanation of [`Ending::MembersUnknown`].
-fn members_unknown(poll: Option<&ClusterPoll>) -> String {
+fn members_unknown(poll: Option<&ClusterPoll>) -> Text {
     let (cause, remedy) = if poll.is_some_and(ClusterPoll::has_a_response) {
-        ("no node reports the number of voters", "check GET /info/options, and `voters` in the configuration")
+        ("no node reports the number of voters", text!("check GET /info/options, and `voters` in the configuration"))
     } else {
-        ("no node responds", "check the cluster: esdb-rollout status")
+        ("no node responds", text!("check the cluster: {}", Suggestion::Bare("status")))
     };
-    format!("{cause} to this machine, so it cannot confirm that every member is running; {remedy}")
+    text!("{cause} to this machine, so it cannot confirm that every member is running; {}", remedy)
 }
 
 /// Runs `apply`, and returns the update's exit code.
@@ -89,20 +89,18 @@ fn members_unknown(poll: Option<&ClusterPoll>) -> String {
 /// # Errors
 /// Fails if the request is refused or not confirmed, or if the event store is lost.
 pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> Result<Exit, Failure> {
-    let task = Task::read(args, config, &foreground.worker).await?;
-    run_task(task, args, config, foreground).await
+    let client = Client::new(config, &*foreground.worker.log, &*foreground.worker.clock);
+    run_task(Task::read(args, client).await?, args, foreground, client).await
 }
 
 /// Like [`run`], for a task that has been read.
 pub(crate) async fn run_task(
     task: Task,
     args: &ApplyArgs,
-    config: &Config,
     foreground: &Foreground,
+    client: Client<'_>,
 ) -> Result<Exit, Failure> {
-    let log = foreground.log();
-    let clock = foreground.clock();
-
+    let Client { config, log, clock, .. } = client;
     let cluster = match (&task, task.cluster()) {
         (Task::Continue(tracked), Some(cluster))
             if tracked.state().end.is_none() || foreground.worker.clusters.contains_key(cluster) =>
@@ -111,8 +109,8 @@ pub(crate) async fn run_task(
         }
         (Task::Continue(tracked), _) => {
             // There is nothing to run, and no cluster to check.
-            let status = read_status(tracked, log, clock).await.status(tracked, None, clock);
-            ignore_broken_pipe(show_status(&status, Vec::new(), args.output))?;
+            let status = client.read_status(tracked).await.status(tracked, None, clock);
+            ignore_broken_pipe(client.out.status(status, Vec::new(), args.output))?;
             return Ok(Exit::of(tracked.state()).unwrap_or(Exit::Other));
         }
         (Task::Request(submission), _) => submission.request.cluster.clone(),
@@ -124,29 +122,36 @@ pub(crate) async fn run_task(
         ))
     })?;
 
-    let heartbeats =
-        Heartbeats::new(Some(cluster.clone()), clock.now()).expecting_a_worker(foreground.expects_a_worker);
+    let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now()).expecting_a_worker(config.standing_worker);
     let apply = Apply {
         args,
-        config,
+        client,
+        known_commands: KnownCommands::of_client(config),
+        question: Question::default(),
         foreground,
         cluster,
         handle,
         heartbeats,
         deadline: OnceLock::new(),
-        is_at_keyboard: AtomicBool::new(args.is_offered && foreground.keyboard.is_some()),
+        is_at_keyboard: AtomicBool::new(args.is_offered && client.keyboard.is_some()),
     };
-    tokio::select! {
+    let exit = tokio::select! {
         biased;
         never = apply.heartbeats.monitor(log, clock) => match never {},
         exit = Box::pin(apply.perform(task)) => exit,
+    };
+    if let Some(notifications) = &foreground.notifications {
+        notifications.finish(&foreground.interrupts, client.out).await;
     }
+    exit
 }
 
 /// One invocation of `apply`.
 struct Apply<'a> {
     args: &'a ApplyArgs,
-    config: &'a Config,
+    client: Client<'a>,
+    known_commands: KnownCommands,
+    question: Question,
     foreground: &'a Foreground,
     cluster: ClusterName,
     handle: &'a ClusterHandle,
@@ -159,7 +164,7 @@ struct Apply<'a> {
 
 impl Apply<'_> {
     async fn perform(&self, task: Task) -> Result<Exit, Failure> {
-        let read_unfinished = || unfinished_update(self.foreground.log(), self.foreground.clock(), &self.cluster);
+        let read_unfinished = || unfinished_update(self.client.log, self.client.clock, &self.cluster);
         let submission = match task {
             Task::Request(submission) => *submission,
             Task::Continue(tracked) if self.args.is_offered => {
@@ -171,7 +176,7 @@ impl Apply<'_> {
 
         let unfinished = read_unfinished().await?;
         if unfinished.is_some()
-            && let Some(tracked) = requested_earlier(&self.foreground.worker, self.args.id, &submission).await?
+            && let Some(tracked) = requested_earlier(self.client, self.args.id, &submission).await?
         {
             return self.resume(tracked).await;
         }
@@ -222,7 +227,7 @@ impl Apply<'_> {
             Confirmation::NothingToDo => {
                 let (exit, status) = self.check_members().await?;
                 if exit != Exit::Completed {
-                    self.show(&status.screen())?;
+                    self.show(status.screen())?;
                 }
                 return Ok(exit);
             }
@@ -233,8 +238,7 @@ impl Apply<'_> {
     }
 
     async fn request(&self, plan: &PlanView, mut submission: Submission) -> Result<UpdateId, Failure> {
-        let log = self.foreground.log();
-        let clock = self.foreground.clock();
+        let Client { log, clock, .. } = self.client;
 
         // Set the digest, so that only the plan that was shown can run. A booking or a superseding request gets no
         // digest, because the cluster will have changed by the time that request is planned.
@@ -264,16 +268,16 @@ impl Apply<'_> {
     }
 
     async fn append_request(&self, submission: &Submission) -> Result<UpdateId, Failure> {
-        let Foreground { worker, known_commands, .. } = self.foreground;
+        let Client { log, clock, .. } = self.client;
         let prepare = async { Ok(SeenCluster::through(self.handle, &submission.request).await) };
-        let submitting = submit(self.args.id, submission, known_commands, prepare, &*worker.log, &*worker.clock);
+        let submitting = submit(self.args.id, submission, &self.known_commands, prepare, log, clock);
         let error = match Box::pin(submitting).await {
             Ok(submitted) => return Ok(submitted.update),
             Err(error) => error,
         };
 
         // Another process with the same `--id` may have been faster.
-        match requested_earlier(worker, self.args.id, submission).await? {
+        match requested_earlier(self.client, self.args.id, submission).await? {
             Some(tracked) => Ok(tracked.update),
             None => Err(not_submitted(error, &submission.request)),
         }
@@ -284,7 +288,7 @@ impl Apply<'_> {
         if self.args.id.is_some() {
             return Ok(None);
         }
-        abandoned_request(self.foreground.log(), self.foreground.clock(), request).await
+        abandoned_request(self.client.log, self.client.clock, request).await
     }
 
     /// Runs an update that was just requested.
@@ -341,7 +345,7 @@ impl Apply<'_> {
         let mut attendance = Attendance::new(self, tracked);
         let announce_risks = async {
             let Some(request) = &unfinished_request else { return };
-            let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
+            let expiry = self.foreground.credentials_expiry(&self.cluster).await;
             self.announce_risks(request, node_seconds, expiry);
         };
         let announce_runner = async {
@@ -395,39 +399,36 @@ impl Apply<'_> {
 
     /// Shows what the user needs to know before continuing an update. Anything may have happened since it last ran.
     async fn show_before_continuing(&self, tracked: Tracked, is_watched: bool) {
-        let clock = self.foreground.clock();
+        let clock = self.client.clock;
         let mut poller = ClusterPoller::of_handle(self.handle);
         let poll = poller.poll(tracked.members(), clock).await;
         // The question takes the place of the steps, so the other streams would add nothing.
-        let mut reader = StatusReader::default();
+        let mut reader = self.client.reader();
         if !is_watched {
             reader.leave_unattended();
         }
 
         let mut screen = Screen::of_lines([""]);
-        screen.append(reader.status(&tracked, Some(poll), clock).frame(Form::Short, Steps::Omitted));
+        screen.append(reader.status(&tracked, Some(poll), clock).frame(Steps::Omitted));
         screen.push("");
-        note_screen(&screen);
+        self.client.note(screen);
     }
 
     /// Brings back the node of the cluster's unfinished update, if there is one, and pauses that update.
     async fn recover(&self, unfinished: Option<Tracked>) -> Result<Exit, Failure> {
         let Some(tracked) = unfinished else {
             note(&format!("cluster {} has no unfinished update, so there is nothing to recover", self.cluster));
-            plan::note_queued(&self.cluster, None, self.foreground.log(), self.foreground.clock()).await;
+            plan::note_queued(&self.cluster, None, self.client).await;
             let (exit, status) = self.check_members().await?;
-            let text = match self.args.output {
-                Output::Table => status.to_string(),
-                Output::Json => {
-                    serde_json::to_string(&ClusterOnly { cluster: &self.cluster, status }).map_err(Failure::other)?
-                }
-            };
-            ignore_broken_pipe(print(&text))?;
+            ignore_broken_pipe(match self.args.output {
+                Output::Table => self.client.out.print(status.screen()),
+                Output::Json => print_json(&ClusterOnly { cluster: &self.cluster, status }),
+            })?;
             return Ok(exit);
         };
 
         if !self.has_live_display() {
-            note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
+            self.client.note(text!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
         }
         let mut attendance = Attendance::new(self, tracked.clone());
         let recovering = async {
@@ -444,29 +445,27 @@ impl Apply<'_> {
         tracked: &Tracked,
         work: impl Future<Output = Result<Exit, Failure>>,
     ) -> Result<Exit, Failure> {
-        let polls = ClusterPolls { config: self.config, clients: None, clock: self.foreground.clock() };
         tokio::select! {
             biased;
             exit = work => exit,
-            Some(refusal) = Box::pin(refusal_if_denied(tracked, &polls, self.foreground.log())) => Err(refusal),
+            Some(refusal) = Box::pin(refusal_if_denied(tracked, self.client)) => Err(refusal),
         }
     }
 
     /// The exit code of a command that has no update to run, and the state of the cluster on which it is based.
     async fn check_members(&self) -> Result<(Exit, Status), Failure> {
-        let clock = self.foreground.clock();
-        let log = self.foreground.log();
+        let Client { log, clock, .. } = self.client;
         let latest = latest_planned(log, clock, &self.cluster).await?;
         if latest.is_none() && self.args.recover {
             let connect = |_| std::future::ready(Ok(self.handle.clone()));
-            Box::pin(other_names::warn_with(std::slice::from_ref(&self.cluster), connect, log, clock)).await;
+            Box::pin(other_names::warn_with(std::slice::from_ref(&self.cluster), connect, self.client)).await;
         }
         let history = latest.map(|latest| latest.history).unwrap_or_default();
 
         let mut members = MemberCheck::new(self.cluster.clone(), self.handle);
         let ending = note_if_slow(members.confirm(&history, clock), CHECKING_MEMBERS).await;
         if ending == Ending::MembersUnknown {
-            note(&members_unknown(members.poll()));
+            self.client.note(members_unknown(members.poll()));
         }
 
         let status = Status::of(&self.cluster, members.poll(), &history, clock.wall());
@@ -476,14 +475,14 @@ impl Apply<'_> {
     /// When `--timeout` expires. It starts with the first call.
     fn deadline(&self) -> Option<Moment> {
         *self.deadline.get_or_init(|| {
-            let now = self.foreground.clock().now();
+            let now = self.client.clock.now();
             self.args.timeout.map(|timeout| now.after(timeout))
         })
     }
 
     /// The signal or the timeout that keeps this command from starting another update.
     fn interruption(&self) -> Option<Ending> {
-        let is_timed_out = self.deadline().is_some_and(|deadline| deadline <= self.foreground.clock().now());
+        let is_timed_out = self.deadline().is_some_and(|deadline| deadline <= self.client.clock.now());
         let signal = self.foreground.interrupts.borrow().cause();
         if signal.is_some() {
             Some(Ending::Interrupted)
@@ -501,7 +500,7 @@ impl Apply<'_> {
     /// The keyboard, unless the options are those of a script.
     fn keyboard(&self) -> Option<&Keyboard> {
         let is_script = self.args.yes || self.args.output != Output::Table;
-        if is_script { None } else { self.foreground.keyboard.as_ref() }
+        if is_script { None } else { self.client.keyboard }
     }
 
     async fn interrupted(&self) {
@@ -510,7 +509,7 @@ impl Apply<'_> {
 
     /// Summarises an update, without the time left, because its worker may be dead.
     fn headline(&self, tracked: &Tracked) -> String {
-        let mut overview = tracked.progress(self.foreground.clock());
+        let mut overview = tracked.progress(self.client.clock);
         overview.seconds_left = None;
 
         // The stream alone does not show whether a process is running it.
@@ -523,11 +522,11 @@ impl Apply<'_> {
     }
 
     /// Prints the plan. With `--output json`, stdout is reserved for the final object.
-    fn show(&self, screen: &Screen) -> Result<(), Failure> {
+    fn show(&self, screen: Screen) -> Result<(), Failure> {
         match self.args.output {
-            Output::Table => ignore_broken_pipe(print_screen(screen)),
+            Output::Table => ignore_broken_pipe(self.client.out.print(screen)),
             Output::Json => {
-                note_screen(screen);
+                self.client.note(screen);
                 Ok(())
             }
         }
@@ -537,25 +536,11 @@ impl Apply<'_> {
 /// An equal request may have other conditions, and only those of the stored one apply.
 fn note_other_conditions(booked: &Tracked, request: &UpdateRequested) {
     if *booked.history.update().spec() != request.spec {
-        note(&format!(
-            "warning: the booking keeps its own --only-from and --start-within, which differ from this command's; to \
+        warn(&format!(
+            "the booking keeps its own --only-from and --start-within, which differ from this command's; to \
              replace it instead, add --supersede {}",
             booked.update
         ));
-    }
-}
-
-/// Waits until the notifications are sent that are due at the exit, because no worker may follow.
-pub(crate) async fn await_notifications(sending: impl Future, interrupts: &tokio::sync::watch::Receiver<Interrupt>) {
-    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
-    let message = format!("sending notifications, for up to {} s", TIMEOUT.as_secs());
-    tokio::select! {
-        () = interrupts::wait_for(interrupts, |interrupt| interrupt == Interrupt::Exit) => {}
-        sent = note_if_slow(tokio::time::timeout(TIMEOUT, sending), &message) => {
-            if sent.is_err() {
-                note("WARNING: a notification was not sent; to test the channels: esdb-rollout notify test");
-            }
-        }
     }
 }
 

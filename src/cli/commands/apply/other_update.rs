@@ -5,17 +5,17 @@ use super::{Apply, NOTHING_STARTED, interrupted};
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::request_differences::differences;
-use crate::app::unfinished::{Replacement, is_same_request, only_needs_to_end, recover_command};
+use crate::app::unfinished::{Replacement, is_same_request, only_needs_to_end};
 use crate::cli::output::busy;
 use crate::cli::output::keyboard::Consent;
 use crate::cli::output::print::note;
-use crate::cli::output::status::{frame, run_command};
 use crate::event::UpdateRequested;
 use crate::exit::Exit;
 use crate::foreground::{Goal, is_paused_by_an_operator};
 use crate::store::tracked::Tracked;
 use crate::views::current_node::last_known;
-use crate::views::screen::Screen;
+use crate::views::frame::Steps;
+use crate::views::{Suggestion, text};
 
 impl Apply<'_> {
     /// Finishes the cancellation of `old` after confirmation, and then plans the request. Returns `None` if it has done
@@ -31,12 +31,12 @@ impl Apply<'_> {
             return Ok(None);
         }
 
-        let context = Screen::of_lines([format!("update {} is cancelled, but has not ended", old.update)]);
+        let context = text!("update {} is cancelled, but has not ended", old.update).into();
         let is_confirmed = match self.keyboard() {
             Some(keyboard) => tokio::select! {
                 biased;
                 () = self.interrupted() => return Ok(Some(interrupted(NOTHING_STARTED))),
-                consent = keyboard.confirm(&context, "Finish that cancellation first?") => consent == Consent::Given,
+                consent = keyboard.confirm(self.client.out, context, "Finish that cancellation first?") => consent == Consent::Given,
             },
             None => self.args.yes,
         };
@@ -44,7 +44,7 @@ impl Apply<'_> {
             return Ok(None);
         }
 
-        note(&format!("finishing the cancellation of update {}", old.update));
+        self.client.note(text!("finishing the cancellation of update {}", old.update));
         let mut attendance = Attendance::new(self, old.clone());
         let ending = attendance.pursue(Goal::Finish).await;
         let has_ended = attendance.tracked().state().end.is_some();
@@ -55,7 +55,7 @@ impl Apply<'_> {
         }
 
         // Its warnings matter for the next update, such as a node that stays drained.
-        self.show(&frame(&attendance.final_status().await))?;
+        self.show(attendance.final_status().await.frame(Steps::Shown))?;
         drop(attendance);
 
         note("\nplanning the new update");
@@ -69,26 +69,29 @@ impl Apply<'_> {
         let stored = unfinished.state().request.as_ref();
         let is_same_change = unfinished.history.update().spec().operation.name() == request.spec.operation.name()
             && stored.is_some_and(|stored| stored.target_instance_type == request.target_instance_type);
-        let progress = unfinished.progress(self.foreground.clock());
+        let progress = unfinished.progress(self.client.clock);
         let mut details = Vec::new();
         if progress.is_rolling_back() {
             let target = unfinished.state().rollback_target();
             let command = if is_paused_by_an_operator(unfinished.state()) {
-                format!("esdb-rollout resume {}", unfinished.update)
+                Suggestion::Resume(unfinished.update)
             } else {
-                run_command(unfinished.update)
+                Suggestion::Run(unfinished.update)
             };
-            details.push(format!("To continue the rollback{target}: {command}"));
+            details.push(text!("To continue the rollback{target}: {}", command));
         } else if is_same_change && unfinished.state().cancelled.is_none() {
-            details.extend(differences(unfinished, request).iter().map(|line| format!("  {line}")));
-            details.push(format!("To continue it with its own options: {}", run_command(unfinished.update)));
+            details.extend(differences(unfinished, request).iter().map(|line| text!("  {line}")));
+            details.push(text!("To continue it with its own options: {}", Suggestion::Run(unfinished.update)));
         }
 
         let update = unfinished.history.update();
         if let Some(node) = update.node_out_of_service() {
             let known = last_known(update, node);
-            details.push(format!("As last recorded, {known}. To bring it back: {}", recover_command(&self.cluster)));
+            details.push(text!(
+                "As last recorded, {known}. To bring it back: {}",
+                Suggestion::Recover(self.cluster.clone())
+            ));
         }
-        busy::refusal(&self.cluster, unfinished, &details, Replacement::Supersede, self.foreground.clock())
+        busy::refusal(&self.cluster, unfinished, details, Replacement::Supersede, self.client.clock)
     }
 }

@@ -6,11 +6,12 @@ use super::confirmation::Confirmation;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::unfinished::superseded_update;
+use crate::cli::client::Client;
 use crate::cli::output::print::note;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
 use crate::store::tracked::Tracked;
-use crate::views::plain;
+use crate::views::text;
 
 const NOT_REQUESTED: &str = "the superseding update was not requested";
 
@@ -19,7 +20,7 @@ impl Apply<'_> {
     /// running. One that is stuck is not, because the new request may be its repair.
     pub(super) async fn supersede(&self, old: Tracked, submission: Submission) -> Result<Exit, Failure> {
         if old.history.update().node_out_of_service().is_some() {
-            note(&format!("update {} has a node out of service: {}", old.update, self.headline(&old)));
+            self.client.note(text!("update {} has a node out of service: {}", old.update, self.headline(&old)));
         }
 
         let mut old = Attendance::new(self, old);
@@ -27,7 +28,7 @@ impl Apply<'_> {
         if ending == Ending::Completed {
             let answer = old.guard_during(self.plan_and_confirm(&submission)).await;
             let Ok(Confirmation::Given(plan)) = answer else {
-                note_delayed_exit(&old, answer.as_ref().err());
+                note_delayed_exit(self.client, &old, answer.as_ref().err());
                 return match bring_back(old).await? {
                     Some(interrupted_exit) => Ok(interrupted_exit),
                     None => Box::pin(self.start(answer?, submission)).await,
@@ -39,7 +40,7 @@ impl Apply<'_> {
                 let update = match old.wind_down_during(self.request(&plan, submission)).await {
                     Ok(update) => update,
                     Err(failure) => {
-                        note_delayed_exit(&old, Some(&failure));
+                        note_delayed_exit(self.client, &old, Some(&failure));
                         return match bring_back(old).await? {
                             Some(interrupted_exit) => Ok(interrupted_exit),
                             None => Err(failure),
@@ -63,7 +64,7 @@ impl Apply<'_> {
     /// Brings back the node of the update that `ended` was waiting to supersede, and returns the command's exit code.
     pub(super) async fn guard_superseded(&self, ended: &Tracked, exit: Exit) -> Result<Exit, Failure> {
         if may_not_have_started(exit)
-            && let Some(old) = superseded_update(self.foreground.log(), self.foreground.clock(), ended).await?
+            && let Some(old) = superseded_update(self.client.log, self.client.clock, ended).await?
         {
             let interrupted_exit = bring_back(Attendance::new(self, old)).await?;
             return Ok(interrupted_exit.unwrap_or(exit));
@@ -78,10 +79,10 @@ fn may_not_have_started(exit: Exit) -> bool {
 }
 
 /// Reports now what would otherwise be reported at the exit, if that must wait for a node.
-fn note_delayed_exit(old: &Attendance<'_>, failure: Option<&Failure>) {
+fn note_delayed_exit(client: Client<'_>, old: &Attendance<'_>, failure: Option<&Failure>) {
     if let Some(node) = old.tracked().history.update().node_out_of_service() {
-        let why = failure.map_or(NOT_REQUESTED.to_owned(), ToString::to_string);
-        note(&format!("{why}\n{} is still out of service", plain(node.as_str())));
+        client.note(failure.map_or(NOT_REQUESTED.into(), Failure::screen));
+        client.note(text!("{node} is still out of service"));
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use crate::cli::client::Client;
 use crate::cli::follow::Follower;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::print::note;
@@ -14,9 +15,8 @@ use crate::event::AssignedBecause;
 use crate::foreground::{LISTEN_FOR, Reason, Wait};
 use crate::lease::LEASE;
 use crate::lifecycle::limits::TAKE_OVER_QUIET;
-use crate::ports::Clock;
-use crate::views::plain;
 use crate::views::why::FINAL_CHECK;
+use crate::views::{Suggestion, Text, text};
 use crate::worker::session::View;
 
 /// A wait that ends within this time is not mentioned.
@@ -41,7 +41,7 @@ pub(super) struct WaitReporter {
     /// The current waits, each with the time at which it is due to be reported, until it has been.
     waits: Vec<(Wait, Option<Moment>)>,
     /// The messages of the waits that are due, for the live display. `None` without that display.
-    live_lines: Option<watch::Sender<Vec<String>>>,
+    live_lines: Option<watch::Sender<Vec<Text>>>,
     /// Whether the messages leave out how the program works.
     is_brief: bool,
     held_lease: bool,
@@ -49,7 +49,7 @@ pub(super) struct WaitReporter {
 }
 
 impl WaitReporter {
-    pub fn new(follower: &mut Follower, is_verbose: bool) -> Self {
+    pub fn new(follower: &mut Follower<'_>, is_verbose: bool) -> Self {
         let mut live_lines = None;
         if let UpdateDisplay::Live = follower.display {
             let (sender, receiver) = watch::channel(Vec::new());
@@ -68,15 +68,15 @@ impl WaitReporter {
     }
 
     /// Shows each wait in the live display while it lasts, or else prints it once.
-    pub async fn report(&mut self, mut view: watch::Receiver<View>, clock: &dyn Clock) -> Infallible {
+    pub async fn report(&mut self, mut view: watch::Receiver<View>, client: Client<'_>) -> Infallible {
         view.mark_unchanged();
         while view.changed().await.is_ok() {
             let view = view.borrow_and_update().clone();
             self.report_changes(&view);
-            let messages = self.newly_due(&view, clock.now());
+            let messages = self.newly_due(&view, client.clock.now());
             match &self.live_lines {
                 Some(lines) => drop(lines.send_replace(self.lasting(&view))),
-                None => messages.iter().for_each(|message| note(message)),
+                None => client.note(messages),
             }
         }
         std::future::pending().await
@@ -86,7 +86,7 @@ impl WaitReporter {
     pub async fn report_recoveries(
         &mut self,
         mut view: watch::Receiver<View>,
-        clock: &dyn Clock,
+        client: Client<'_>,
         afterwards: impl Fn(),
     ) -> Infallible {
         let mut is_recovering = false;
@@ -99,17 +99,17 @@ impl WaitReporter {
             let waits_for_a_node = view.waits.iter().any(|wait| matches!(wait, Wait::Node(_) | Wait::StoppedNode));
             if !is_recovering && waits_for_a_node {
                 is_recovering = true;
-                note(&format!("\nupdate {} has lost its worker", self.update));
+                client.note(vec![Text::default(), text!("update {} has lost its worker", self.update)]);
             }
             if !is_recovering {
                 continue;
             }
 
-            self.newly_due(&view, clock.now()).iter().for_each(|message| note(message));
+            client.note(self.newly_due(&view, client.clock.now()));
             if view.waits.is_empty() {
                 is_recovering = false;
                 if view.holds_lease && view.history.state().end.is_none() {
-                    note(&format!("update {} is paused, and no node is out of service", self.update));
+                    client.note(text!("update {} is paused, and no node is out of service", self.update));
                 }
                 afterwards();
             }
@@ -118,13 +118,13 @@ impl WaitReporter {
     }
 
     /// Returns the messages of the waits that have just become due.
-    fn newly_due(&mut self, view: &View, now: Moment) -> Vec<String> {
+    fn newly_due(&mut self, view: &View, now: Moment) -> Vec<Text> {
         let mut messages = Vec::new();
         let mut waits = Vec::new();
         for wait in view.waits.iter().copied() {
             let mut report_at = self.report_time(wait, now);
             if report_at.take_if(|at| *at <= now).is_some() {
-                messages.push(plain(&self.message(wait, view)));
+                messages.push(self.message(wait, view));
             }
             waits.push((wait, report_at));
         }
@@ -133,9 +133,9 @@ impl WaitReporter {
     }
 
     /// The messages of all waits that are due. The headline counts down the quiet period.
-    fn lasting(&self, view: &View) -> Vec<String> {
+    fn lasting(&self, view: &View) -> Vec<Text> {
         let due = self.waits.iter().filter(|(wait, report_at)| report_at.is_none() && *wait != Wait::Quiet);
-        due.map(|(wait, _)| plain(&self.message(*wait, view))).collect()
+        due.map(|(wait, _)| self.message(*wait, view)).collect()
     }
 
     /// When a wait is due to be reported, or `None` if it has been.
@@ -167,48 +167,55 @@ impl WaitReporter {
         self.held_lease = view.holds_lease;
     }
 
-    fn message(&self, wait: Wait, view: &View) -> String {
+    fn message(&self, wait: Wait, view: &View) -> Text {
         let state = view.history.state();
         let node = view.node_out_of_service.as_ref().map_or("the current node", |node| node.as_str());
         let to_pause = match state.expected_pause() {
-            Some(_) => String::new(),
-            None => format!("; to pause it: esdb-rollout pause {}", self.update),
+            Some(_) => Text::default(),
+            None => text!("; to pause it: {}", Suggestion::Pause(self.update)),
         };
 
+        let lease = LEASE.as_secs().to_string();
         match wait {
-            Wait::StandingWorker => listening(),
+            Wait::StandingWorker => listening().into(),
             Wait::Heartbeat => "checking that the worker that runs the update is alive".into(),
-            Wait::Lease if self.is_brief => format!(
+            Wait::Lease if self.is_brief => text!(
                 "another process was running the update. If it has died, this command takes over in about {} s. \
-                 Otherwise that process continues{to_pause}",
-                LEASE.as_secs()
+                 Otherwise that process continues{}",
+                lease,
+                to_pause
             ),
-            Wait::Lease => format!(
+            Wait::Lease => text!(
                 "worker {} holds the lease. If it is dead, this command waits about {} s for the lease to expire, and \
-                 takes over. If it is alive, it keeps running the update{to_pause}",
+                 takes over. If it is alive, it keeps running the update{}",
                 state.holder.as_ref().map_or("", |holder| holder.worker.as_str()),
-                LEASE.as_secs()
+                lease,
+                to_pause
             ),
             Wait::Plan => "checking the cluster again, before the first node".into(),
             Wait::Quiet => {
-                format!("waiting {} s, in case a call of the previous process is in flight", TAKE_OVER_QUIET.as_secs())
+                text!(
+                    "waiting {} s, in case a call of the previous process is in flight",
+                    TAKE_OVER_QUIET.as_secs().to_string()
+                )
             }
-            Wait::Node(Reason::Interrupted(cause)) => format!(
+            Wait::Node(Reason::Interrupted(cause)) => text!(
                 "interrupted by {cause}; bringing {node} back, then pausing. Another Ctrl-C exits immediately, and \
                  may leave {node} down"
             ),
-            Wait::Node(Reason::TimedOut) => format!("--timeout expired; bringing {node} back, then pausing"),
-            Wait::Node(Reason::Recovering) => format!("bringing {node} back"),
+            Wait::Node(Reason::TimedOut) => text!("--timeout expired; bringing {node} back, then pausing"),
+            Wait::Node(Reason::Recovering) => text!("bringing {node} back"),
             Wait::Node(_) if !state.needs_a_person() && state.broken.is_none() => {
-                format!("the update was paused from elsewhere; bringing {node} back, then exiting")
+                text!("the update was paused from elsewhere; bringing {node} back, then exiting")
             }
-            Wait::Node(Reason::NeedsOperator | Reason::Unreadable) => format!(
+            Wait::Node(Reason::NeedsOperator | Reason::Unreadable) => text!(
                 "the update needs attention, but {KEEPS_RUNNING} because {node} is out of service; for the remedy, \
-                 run `esdb-rollout status` in another terminal"
+                 run `{}` in another terminal",
+                Suggestion::Bare("status")
             ),
-            Wait::Cleanup if state.cancelled.is_some() => format!("waiting for the update to end; {FINAL_CHECK}"),
+            Wait::Cleanup if state.cancelled.is_some() => text!("waiting for the update to end; {FINAL_CHECK}"),
             Wait::Cleanup => "finishing the update's cleanup".into(),
-            Wait::StoppedNode => format!(
+            Wait::StoppedNode => text!(
                 "the event store cannot be used, but {KEEPS_RUNNING} until {node} has been started. Ctrl-C, twice, \
                  exits immediately"
             ),

@@ -182,9 +182,9 @@ mod tests {
             let all = [("a", "2030-01-01"), ("b", end)].map(|(name, end)| (name.into(), Some(certificate(name, end))));
             let mut findings = Findings::of(Subject::Store);
             check_expiry(&all, "2026-01-01T00:00:00Z".parse().unwrap(), &mut findings);
-            let table = findings.table();
-            assert!(table.lines().count() == 1 && table.starts_with(status) && table.contains(detail), "{table}");
-            assert_eq!(table.contains("without a restart"), status != "ok", "{table}");
+            let [finding] = findings.all() else { panic!("{findings:?}") };
+            assert!(finding.status.word() == status && finding.detail.contains(detail), "{finding:?}");
+            assert_eq!(finding.fix.as_ref().is_some_and(|fix| fix.contains("without a restart")), status != "ok");
         }
     }
 

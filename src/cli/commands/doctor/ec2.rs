@@ -19,9 +19,12 @@ use crate::ec2::Ec2Fleet;
 use crate::lifecycle::observed::{Survey, SurveyedMember};
 use crate::plan::refusing_tool;
 use crate::ports::{CallClass, Fleet};
+use crate::views::{Suggestion, Text, text};
 use crate::worker::{ClusterHandle, instance_at, survey_with_stale_entries};
 
-const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints, with any options that you used before";
+fn apply_policy() -> Text {
+    text!("attach the policy that `{}` prints, with any options that you used before", Suggestion::Bare("policy"))
+}
 const REPLACE_NODE: &str = "replace the node, and correct its address in the configuration";
 
 /// Creates the cluster's EC2 client, or reports why that fails.
@@ -56,10 +59,10 @@ pub(super) async fn check(
     load_credentials(&fleet).await;
     if let Err(error) = fleet.check_credentials().await {
         let fix = match error.class {
-            _ if error.code == UNTRUSTED_CERTIFICATE => "trust that CA as described",
-            CallClass::Denied => account_remedy(&error.code).unwrap_or(APPLY_POLICY),
-            CallClass::Unauthenticated => "log in to AWS, or set `aws.profile` or the AWS_* variables",
-            _ => "check `aws.region` and this machine's route to AWS",
+            _ if error.code == UNTRUSTED_CERTIFICATE => "trust that CA as described".into(),
+            CallClass::Denied => account_remedy(&error.code).map_or_else(apply_policy, Text::from),
+            CallClass::Unauthenticated => "log in to AWS, or set `aws.profile` or the AWS_* variables".into(),
+            _ => "check `aws.region` and this machine's route to AWS".into(),
         };
         findings.fail("aws", error, fix);
         return None;
@@ -113,7 +116,7 @@ pub(super) async fn check(
 
 fn report_survey(survey: &Survey, stale: Vec<StaleEntry>, findings: &mut Findings) {
     for reason in &survey.reasons {
-        findings.fail("instances", &reason.found, &reason.remedy);
+        findings.fail("instances", &reason.found, Text::stored(&reason.remedy));
     }
     for missing in &survey.missing {
         findings.fail("instances", missing, "check the network, and run `doctor` again");
@@ -151,7 +154,7 @@ fn check_groups(instances: &[&Instance], access: GroupAccess, findings: &mut Fin
         findings.warn(
             "instances",
             format!("updates are refused for members of Auto Scaling group {}", list(groups)),
-            format!("set auto_scaling_groups = \"suspend\" (docs/how-to/auto-scaling.md), then {APPLY_POLICY}"),
+            text!("set auto_scaling_groups = \"suspend\" (docs/how-to/auto-scaling.md), then {}", apply_policy()),
         );
     }
 }
@@ -208,8 +211,8 @@ async fn note_instance_states(cluster: &ClusterHandle, region: &str, findings: &
     for node in findings.unresponsive_nodes() {
         match instance_at(cluster, &node).await {
             Ok(Some(Instance { id, state, .. })) if state.is_off() => {
-                let start = format!("aws ec2 start-instances --region {region} --instance-ids {id}");
-                let fix = if state.is_gone() { REPLACE_NODE } else { &start };
+                let start = Suggestion::Shell(format!("aws ec2 start-instances --region {region} --instance-ids {id}"));
+                let fix = if state.is_gone() { Text::from(REPLACE_NODE) } else { start.into() };
                 findings.note_cause(&node, format!("its instance {id} is {state}"), fix);
             }
             Ok(Some(_)) => {}
@@ -229,7 +232,7 @@ async fn check_permissions(fleet: &dyn Fleet, instances: &[&Instance], fence: bo
     if let Some(instance) = instances.first()
         && let Err(error) = fleet.type_info(&instance.instance_type).await
     {
-        findings.fail("iam", Unanswered::from(error).why, APPLY_POLICY);
+        findings.fail("iam", Unanswered::from(error).why, apply_policy());
     }
     report_inspection(&inspection, fence, findings);
 }
@@ -246,9 +249,9 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
                 findings.fail("iam", why, account_restriction(why).unwrap_or_default());
             }
             (IamAction::Reboot, Right::Denied(_)) => {
-                findings.warn("iam", format!("ec2:{action} is denied, which only reboots need"), APPLY_POLICY);
+                findings.warn("iam", format!("ec2:{action} is denied, which only reboots need"), apply_policy());
             }
-            (_, Right::Denied(_)) => findings.fail("iam", format!("ec2:{action} is denied"), APPLY_POLICY),
+            (_, Right::Denied(_)) => findings.fail("iam", format!("ec2:{action} is denied"), apply_policy()),
             (_, Right::Unknown(error)) => {
                 findings.warn("iam", format!("cannot test ec2:{action}: {}", error.why), "run `doctor` again");
             }
@@ -261,7 +264,7 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
     let events = inspection.events.as_ref().and_then(|events| events.as_ref().err());
     let volumes = inspection.volumes.as_ref().and_then(|volumes| volumes.as_ref().err());
     for error in [attributes, events, volumes].into_iter().flatten() {
-        findings.warn("iam", &error.why, if error.may_pass() { "run `doctor` again" } else { APPLY_POLICY });
+        findings.warn("iam", &error.why, if error.may_pass() { "run `doctor` again".into() } else { apply_policy() });
     }
 
     if !allowed.is_empty() {

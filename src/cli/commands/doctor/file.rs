@@ -7,9 +7,12 @@ use crate::config::{Cluster, Config, DEFAULT_FILE, Problem, Store};
 use crate::domain::ids::ClusterName;
 use crate::ec2::check_region;
 use crate::esdb::{ClientConfigError, ConnectionString};
+use crate::views::{Suggestion, Text, text};
 
 const CHECK: &str = "configuration";
-const RUN_SETUP: &str = "run `esdb-rollout setup ADDRESS`, or pass --config FILE";
+fn run_setup() -> Text {
+    text!("run `{}`, or pass --config FILE", Suggestion::Bare("setup ADDRESS"))
+}
 const UNENCRYPTED: &str = "credentials are configured without TLS, so the password is sent unencrypted";
 
 /// Loads and checks the configuration. Returns no settings if it is missing or invalid.
@@ -29,14 +32,14 @@ pub(super) fn check(global: &Global) -> (Findings, Option<Config>) {
     let Config { file, store, clusters, .. } = &config;
     match file {
         None if store.is_none() => {
-            findings.fail(CHECK, format!("there is no {DEFAULT_FILE} in this directory"), RUN_SETUP);
+            findings.fail(CHECK, format!("there is no {DEFAULT_FILE} in this directory"), run_setup());
             return (findings, None);
         }
         Some(file) if !clusters.is_empty() => {
             let valid = format!("{} is valid", file.display());
             findings.ok_with_summary(CHECK, format!("{valid} (clusters: {})", list(clusters.keys())), valid);
         }
-        _ => findings.warn(CHECK, "no cluster is configured, so this machine cannot plan or run updates", RUN_SETUP),
+        _ => findings.warn(CHECK, "no cluster is configured, so this machine cannot plan or run updates", run_setup()),
     }
 
     findings.extend(check_store(store.as_ref()));

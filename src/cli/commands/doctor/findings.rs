@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::subject::Subject;
 use crate::domain::ids::Address;
-use crate::views::columns;
+use crate::views::{Text, Tone};
 
 /// The outcome of a check. A check that cannot reach a conclusion is never `Ok`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -23,12 +23,12 @@ pub(super) enum FindingStatus {
 }
 
 impl FindingStatus {
-    pub fn word(self) -> &'static str {
+    pub fn word(self) -> Text {
         match self {
-            Self::Ok => "ok",
-            Self::Note => "note",
-            Self::Warning => "WARNING",
-            Self::Failed => "FAILED",
+            Self::Ok => Tone::Good.of("ok"),
+            Self::Note => "note".into(),
+            Self::Warning => Tone::Waiting.of("WARNING"),
+            Self::Failed => Tone::Bad.of("FAILED"),
         }
     }
 }
@@ -40,7 +40,7 @@ pub(super) struct DoctorFinding {
     pub check: &'static str,
     pub detail: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub fix: Option<String>,
+    pub fix: Option<Text>,
     /// What a terminal shows in place of a long detail.
     #[serde(skip)]
     pub summary: Option<String>,
@@ -76,7 +76,7 @@ pub(super) struct Findings {
 struct KnownCause {
     node: Address,
     cause: String,
-    fix: String,
+    fix: Text,
 }
 
 impl Findings {
@@ -100,15 +100,15 @@ impl Findings {
         self.push(FindingStatus::Note, check, detail, None);
     }
 
-    pub fn warn(&mut self, check: &'static str, detail: impl Display, fix: impl Display) {
-        self.push(FindingStatus::Warning, check, detail, Some(fix.to_string()));
+    pub fn warn(&mut self, check: &'static str, detail: impl Display, fix: impl Into<Text>) {
+        self.push(FindingStatus::Warning, check, detail, Some(fix.into()));
     }
 
-    pub fn fail(&mut self, check: &'static str, detail: impl Display, fix: impl Display) {
-        self.push(FindingStatus::Failed, check, detail, Some(fix.to_string()));
+    pub fn fail(&mut self, check: &'static str, detail: impl Display, fix: impl Into<Text>) {
+        self.push(FindingStatus::Failed, check, detail, Some(fix.into()));
     }
 
-    fn push(&mut self, status: FindingStatus, check: &'static str, detail: impl Display, fix: Option<String>) {
+    fn push(&mut self, status: FindingStatus, check: &'static str, detail: impl Display, fix: Option<Text>) {
         self.all.push(DoctorFinding {
             status,
             subject: self.subject.clone(),
@@ -144,17 +144,17 @@ impl Findings {
     }
 
     /// Adds the known cause to every finding that `node` does not respond, and replaces its fix.
-    pub fn explain_unresponsive(&mut self, node: &Address, cause: &str, fix: &str) {
+    pub fn explain_unresponsive(&mut self, node: &Address, cause: &str, fix: &Text) {
         for finding in self.all.iter_mut().filter(|finding| finding.reports_unresponsive(node)) {
             finding.detail = format!("{}; {cause}", finding.detail);
-            finding.fix = Some(fix.to_owned());
+            finding.fix = Some(fix.clone());
         }
     }
 
     /// Records why a node does not respond, unless a cause is known. The event store may have that address too.
-    pub fn note_cause(&mut self, node: &Address, cause: String, fix: impl Display) {
+    pub fn note_cause(&mut self, node: &Address, cause: String, fix: impl Into<Text>) {
         if self.causes.iter().all(|known| known.node != *node) {
-            self.causes.push(KnownCause { node: node.clone(), cause, fix: fix.to_string() });
+            self.causes.push(KnownCause { node: node.clone(), cause, fix: fix.into() });
         }
     }
 
@@ -162,7 +162,7 @@ impl Findings {
     pub fn explain_causes(&mut self) {
         // If its peers report a member as down, this machine's network is not the cause.
         let of_members = self.all.iter().filter(|finding| finding.check == "members");
-        let down_members: Vec<(Address, String)> =
+        let down_members: Vec<(Address, Text)> =
             of_members.filter_map(|finding| finding.unresponsive.clone().zip(finding.fix.clone())).collect();
         for (node, fix) in down_members {
             for finding in self.all.iter_mut().filter(|finding| finding.reports_unresponsive(&node)) {
@@ -204,15 +204,6 @@ impl Findings {
 
     pub fn count(&self, status: FindingStatus) -> usize {
         self.all.iter().filter(|finding| finding.status == status).count()
-    }
-
-    pub fn table(&self) -> String {
-        let row = |DoctorFinding { status, subject, check, detail, fix, repeated_by, .. }: &DoctorFinding| {
-            let subjects = list(std::iter::once(subject).chain(repeated_by));
-            let fix = fix.as_ref().map(|fix| format!(". Fix: {fix}")).unwrap_or_default();
-            vec![status.word().to_owned(), subjects, (*check).to_owned(), format!("{detail}{fix}")]
-        };
-        columns(&self.all.iter().map(row).collect::<Vec<_>>())
     }
 
     pub fn json_lines(&self) -> serde_json::Result<String> {

@@ -10,7 +10,7 @@ use crate::config::notify::Way;
 use crate::config::{Config, LoginSource, SecretFile, text};
 use crate::esdb::Credentials;
 use crate::runner::{Launcher, find_program, missing_interpreter, shebang};
-use crate::views::quoted;
+use crate::views::{Suggestion, quoted};
 
 const USE_UNIX_LINE_ENDINGS: &str = "save the script with Unix line endings";
 
@@ -79,7 +79,11 @@ fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
         }
         Some(found) => findings.ok("program", found.display()),
         None if Path::new(program).is_file() && program.contains('/') => {
-            findings.fail("program", format!("{program} is not executable"), format!("chmod +x {}", quoted(program)));
+            findings.fail(
+                "program",
+                format!("{program} is not executable"),
+                Suggestion::Shell(format!("chmod +x {}", quoted(program))),
+            );
         }
         None if program.contains('/') => {
             findings.fail("program", format!("{program} does not exist"), "install it, or correct `command`");
@@ -108,7 +112,7 @@ fn check_private(check: &'static str, file: &Path, findings: &mut Findings) {
         findings.warn(
             check,
             format!("every user can read {shown}"),
-            format!("chmod o-rwx {}", quoted(&file.to_string_lossy())),
+            Suggestion::Shell(format!("chmod o-rwx {}", quoted(&file.to_string_lossy()))),
         );
     } else {
         findings.ok(check, format!("{shown} is readable and private"));

@@ -26,12 +26,11 @@ use crate::cli::args::output::OutputArgs;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::format::Output;
 use crate::cli::output::node_check::CHECK_THE_NODES;
-use crate::cli::output::print::{form, note, print, print_screen};
+use crate::cli::output::print::{Printer, note, print};
 use crate::config::Config;
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::Clock;
-use crate::views::screen::Form;
 
 /// How many clusters are checked at once. More could exceed the EC2 request rate of a shared account.
 const CONCURRENT_CLUSTERS: usize = 4;
@@ -64,7 +63,7 @@ pub struct DoctorArgs {
 }
 
 /// Runs the checks and prints their results.
-pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock, out: &Printer) -> Result<Exit, Failure> {
     let (mut findings, config) = file::check(global);
     if !args.offline
         && let Some(config) = &config
@@ -73,15 +72,15 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
     }
 
     // The event store is often one of the clusters. Scripts select by subject, so JSON keeps both findings.
-    if args.format.output == Output::Table {
-        findings.merge_repetitions_of(&Subject::Store);
-    }
-    // In a terminal, the last column is too narrow for this note.
-    let first_write = if form() == Form::Short { findings.take(store::FIRST_WRITE) } else { None };
-    let printed = match (args.format.output, form()) {
-        (Output::Table, Form::Short) => print_screen(&screen::of(&findings)),
-        (Output::Table, Form::Full) => print(&findings.table()),
-        (Output::Json, _) => print(&findings.json_lines().map_err(Failure::other)?),
+    let mut first_write = None;
+    let printed = match args.format.output {
+        Output::Table => {
+            findings.merge_repetitions_of(&Subject::Store);
+            // The last column is too narrow for this note.
+            first_write = findings.take(store::FIRST_WRITE);
+            out.print(screen::of(&findings, out.audience.is_brief))
+        }
+        Output::Json => print(&findings.json_lines().map_err(Failure::other)?),
     };
     ignore_broken_pipe(printed)?;
     if let Some(text) = first_write {
@@ -93,7 +92,7 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
 
     let failed = findings.count(FindingStatus::Failed);
     let warnings = findings.count(FindingStatus::Warning);
-    if failed == 0 && warnings == 0 && form() == Form::Short {
+    if failed == 0 && warnings == 0 {
         note("\nAll checks passed.");
     } else {
         note(&format!("\n{} failed, {}.", count(failed, "check"), count(warnings, "warning")));

@@ -1,12 +1,12 @@
-//! Lays the findings out for a terminal: in groups, with about one line for each check that has passed.
+//! Lays the findings out in groups, with about one line for each check that has passed.
 
 use std::collections::BTreeMap;
 
 use super::findings::{DoctorFinding, FindingStatus, Findings};
 use super::subject::Subject;
 use crate::domain::ids::ClusterName;
-use crate::views::columns;
-use crate::views::screen::Screen;
+use crate::views::screen::{Screen, aligned};
+use crate::views::{Text, text};
 
 /// The groups, in the order in which they are shown.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -41,10 +41,10 @@ impl<'a> Group<'a> {
     }
 }
 
-pub(super) fn of(findings: &Findings) -> Screen {
-    let mut groups: BTreeMap<Group<'_>, Vec<Vec<String>>> = BTreeMap::new();
+pub(super) fn of(findings: &Findings, is_brief: bool) -> Screen {
+    let mut groups: BTreeMap<Group<'_>, Vec<Vec<Text>>> = BTreeMap::new();
     for finding in findings.all() {
-        groups.entry(Group::of(&finding.subject)).or_default().extend(rows(finding));
+        groups.entry(Group::of(&finding.subject)).or_default().extend(rows(finding, is_brief));
     }
 
     let mut screen = Screen::default();
@@ -53,30 +53,31 @@ pub(super) fn of(findings: &Findings) -> Screen {
             screen.push("");
             screen.push(heading);
         }
-        screen.push_all(columns(&rows).lines());
+        screen.push_all(aligned("", &rows));
     }
     screen
 }
 
 /// A finding's row, and that of its fix.
-fn rows(finding: &DoctorFinding) -> Vec<Vec<String>> {
-    let mut row = vec![finding.status.word().to_owned()];
+fn rows(finding: &DoctorFinding, is_brief: bool) -> Vec<Vec<Text>> {
+    let mut row = vec![finding.status.word()];
     match &finding.subject {
         Subject::File => {}
-        Subject::Store | Subject::Cluster(_) => row.push(finding.check.to_owned()),
-        Subject::Command(name) | Subject::Channel(name) => row.push(name.clone()),
+        Subject::Store | Subject::Cluster(_) => row.push(finding.check.into()),
+        Subject::Command(name) | Subject::Channel(name) => row.push(name.into()),
     }
-    let mut fix_row = vec![String::new(); row.len()];
+    let mut fix_row = vec![Text::default(); row.len()];
 
-    let mut text = finding.summary.as_ref().unwrap_or(&finding.detail).clone();
+    let summary = if is_brief { finding.summary.as_ref() } else { None };
+    let mut text = summary.unwrap_or(&finding.detail).clone();
     if let Some(Subject::Cluster(name)) = &finding.repeated_by
         && finding.status != FindingStatus::Ok
     {
         text += &format!(" (also for cluster {name})");
     }
-    row.push(text);
+    row.push(text.into());
 
     let Some(fix) = &finding.fix else { return vec![row] };
-    fix_row.push(format!("fix: {fix}"));
+    fix_row.push(text!("fix: {}", fix));
     vec![row, fix_row]
 }

@@ -5,13 +5,14 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::findings::Findings;
-use crate::app::unfinished::{recover_command, superseded_update, unfinished_update};
+use crate::app::unfinished::{superseded_update, unfinished_update};
 use crate::cli::wire;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::event::PlannedMember;
 use crate::ports::{Clock, EventLog};
 use crate::store::tracked::Tracked;
+use crate::views::{Suggestion, text};
 
 /// The time limit for reading a cluster's update. It is reached if the event store is unreachable too.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +32,11 @@ pub(super) async fn explain(config: &Config, clock: &dyn Clock, findings: &mut F
 
         let update = tracked.update;
         let cause = format!("the unfinished update {update} has taken {} out of service", member.node);
-        let fix = format!("if `esdb-rollout status {update}` reports noWorker, run: {}", recover_command(cluster));
+        let fix = text!(
+            "if `{}` reports noWorker, run: {}",
+            Suggestion::Status(update),
+            Suggestion::Recover(cluster.clone())
+        );
         findings.explain_unresponsive(&member.address, &cause, &fix);
     }
 }

@@ -18,7 +18,7 @@ use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::checkpoint::is_initialised;
 use crate::store::heartbeats::standing_workers;
-use crate::views::plain;
+use crate::views::{Suggestion, plain};
 
 /// The check whose note precedes the first event.
 pub(super) const FIRST_WRITE: &str = "first write";
@@ -83,7 +83,7 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
         let detail = "not needed yet: the first write initialises the event store";
         findings.ok_with_summary("initialisation", detail, "left to the first write");
     } else {
-        findings.fail("initialisation", "the event store is not initialised", "esdb-rollout init");
+        findings.fail("initialisation", "the event store is not initialised", Suggestion::Bare("init"));
     }
 
     list_workers(&log, clock, findings).await;

@@ -13,6 +13,7 @@ use crate::config::Config;
 use crate::esdb::EventStoreLog;
 use crate::ports::EventLog;
 use crate::store::protection::Protection;
+use crate::views::{Suggestion, Text};
 
 const CHECK: &str = "write access";
 
@@ -36,7 +37,7 @@ async fn check_clusters(
         let protection = Protection::read(log, cluster).await?;
         if let Some(reason) = protection.refusal(cluster, terms) {
             is_refused = true;
-            findings.fail(CHECK, reason.found, reason.remedy);
+            findings.fail(CHECK, reason.found, Text::stored(&reason.remedy));
             continue;
         }
 
@@ -66,7 +67,7 @@ async fn check_clusters(
     Ok(())
 }
 
-fn report(verdict: Verdict, method: Method, admins_command: &str, findings: &mut Findings) {
+fn report(verdict: Verdict, method: Method, admins_command: &Suggestion, findings: &mut Findings) {
     let means = match method {
         Method::StreamAcls => "stream ACLs",
         Method::StreamPolicies => "the stream policies",
@@ -76,9 +77,7 @@ fn report(verdict: Verdict, method: Method, admins_command: &str, findings: &mut
         Verdict::InEffect => findings.ok(CHECK, format!("restricted to operators, by {means}")),
         Verdict::Unverified => {
             let way = match method {
-                Method::StreamAcls => {
-                    "run `doctor` with an admin's login, or `esdb-rollout init` once as a member of $ops"
-                }
+                Method::StreamAcls => "run `doctor` with an admin's login, or `init` once as a member of $ops",
                 Method::StreamPolicies | Method::DefaultAcl => "run `doctor` with an admin's login",
             };
             findings.note(
@@ -88,7 +87,7 @@ fn report(verdict: Verdict, method: Method, admins_command: &str, findings: &mut
         }
         Verdict::Unlocked(stream) => {
             let found = format!("{stream} has no lock that the server reads, so any database user can write it");
-            findings.fail(CHECK, found, "esdb-rollout init");
+            findings.fail(CHECK, found, Suggestion::Bare("init"));
         }
         Verdict::Void => {
             let found = format!("the restriction by {means} has no effect, so any database user may control updates");

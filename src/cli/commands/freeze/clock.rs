@@ -7,7 +7,8 @@ use jiff::Timestamp;
 use super::{FreezeArgs, freeze};
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
-use crate::cli::output::print::note;
+use crate::cli::client::Client;
+use crate::cli::output::print::warn;
 use crate::cli::wire::{aws_settings, fleet};
 use crate::config::Config;
 use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
@@ -15,7 +16,7 @@ use crate::domain::ids::ClusterName;
 use crate::ec2::may_prompt;
 use crate::esdb::EventStoreLog;
 use crate::exit::Exit;
-use crate::ports::{Clock, Fleet};
+use crate::ports::Fleet;
 
 /// A freeze needs no access to AWS, so it does not wait long for it.
 const AWS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,20 +24,19 @@ const AWS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Sets the freeze first, because it may be urgent. A wrong clock also explains an end that seems to be in the past.
 pub(crate) async fn freeze_and_compare(
     args: FreezeArgs,
-    config: &Config,
     log: &EventStoreLog,
-    clock: &dyn Clock,
+    client @ Client { config, clock, .. }: Client<'_>,
 ) -> Result<Exit, Failure> {
     let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
-    let result = freeze(args, config, log, clock).await;
+    let result = freeze(args, client).await;
 
     let (aws, node) = tokio::join!(tokio::time::timeout(AWS_TIMEOUT, aws_time(&cluster, config)), log.node_time());
     match ClockOffset::of(clock.wall(), aws.ok().flatten(), node) {
-        Some(offset) if offset.is_excessive() => note(&format!(
-            "warning: this machine's clock is {offset}, so the freeze may not end when you intend, or may be over \
+        Some(offset) if offset.is_excessive() => warn(&format!(
+            "this machine's clock is {offset}, so the freeze may not end when you intend, or may be over \
              already; {SET_THE_CLOCK}, and run `freeze` again"
         )),
-        None if result.is_ok() => note("warning: cannot verify this machine's clock; check the end of the freeze"),
+        None if result.is_ok() => warn("cannot verify this machine's clock; check the end of the freeze"),
         Some(_) | None => {}
     }
     result

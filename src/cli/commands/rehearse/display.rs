@@ -11,22 +11,21 @@ use jiff::Timestamp;
 use super::screens;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
+use crate::cli::output::console;
 use crate::cli::output::format::Output;
-use crate::cli::output::print::{note, note_screen, print};
-use crate::cli::output::{console, terminal};
+use crate::cli::output::print::{PLAIN, note};
 use crate::config::Config;
 use crate::domain::ids::{NodeName, WorkerName};
 use crate::esdb::{EventStoreLog, HttpAdmin};
 use crate::ports::{Clock, ClusterAdmin, SystemClock};
 use crate::rehearsal::{Aside, Asides, Options, Reading, RehearsalProgress, Stage, WORKER};
 use crate::serve::{self, Sights};
-use crate::views::screen::Form;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 
-/// The live lines if stderr is a terminal, and in the full form also the history on stdout.
+/// The live lines if stderr is a terminal, and unless the rehearsal `is_live`, the history on stdout.
 pub(super) struct RehearsalDisplay {
-    form: Form,
+    is_live: bool,
     prints_history: bool,
     /// The number of events that have been printed.
     shown: usize,
@@ -38,19 +37,19 @@ pub(super) struct RehearsalDisplay {
 }
 
 impl RehearsalDisplay {
-    pub fn new(form: Form, output: Output, asides: Asides) -> Self {
-        let prints_history = form == Form::Full && output == Output::Table;
-        Self { form, prints_history, shown: 0, asides, killed: None, write_error: None }
+    pub fn new(is_live: bool, output: Output, asides: Asides) -> Self {
+        let prints_history = !is_live && output == Output::Table;
+        Self { is_live, prints_history, shown: 0, asides, killed: None, write_error: None }
     }
 
     pub fn show(&mut self, progress: RehearsalProgress<'_>, options: &Options) {
-        match (progress, self.form) {
-            (RehearsalProgress::Ready(stage), form) => {
-                note_screen(&screens::opening(form, stage, options, page(stage)))
+        match (progress, self.is_live) {
+            (RehearsalProgress::Ready(stage), is_live) => {
+                PLAIN.note(screens::opening(is_live, stage, options, page(stage)))
             }
             (RehearsalProgress::Polled(reading), _) => self.show_reading(reading),
-            (RehearsalProgress::WorkerKilled(_), Form::Full) => note("killed the worker and started another"),
-            (RehearsalProgress::WorkerKilled(tracked), Form::Short) => {
+            (RehearsalProgress::WorkerKilled(_), false) => note("killed the worker and started another"),
+            (RehearsalProgress::WorkerKilled(tracked), true) => {
                 note(&screens::kill_message(tracked.history.update()));
                 let holder = tracked.state().holder.as_ref();
                 self.killed = holder.map(|holder| (holder.worker.clone(), SystemClock::start().wall()));
@@ -76,7 +75,7 @@ impl RehearsalDisplay {
         }
 
         if stderr().is_terminal() {
-            console::draw_live(terminal::fit_screen(&screens::live(reading), &stderr()));
+            PLAIN.draw(screens::live(reading));
         }
     }
 
@@ -93,7 +92,7 @@ impl RehearsalDisplay {
     fn print_line(&mut self, text: &str) {
         if self.prints_history && self.write_error.is_none() {
             console::clear_live();
-            self.write_error = print(text).err();
+            self.write_error = PLAIN.print(text).err();
         }
     }
 

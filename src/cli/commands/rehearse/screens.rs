@@ -7,24 +7,23 @@ use crate::cli::output::display::silence_line;
 use crate::exit::Exit;
 use crate::lifecycle::limits::FIRST_ANSWER_TIMEOUT;
 use crate::rehearsal::{Options, Reading, Report, SimOptions, Stage, Writes, first_answer_timeout};
-use crate::store::status::StatusReader;
 use crate::update::Update;
 use crate::views::frame::Steps;
 use crate::views::live::LiveFacts;
-use crate::views::screen::{Form, Screen};
+use crate::views::screen::Screen;
 use crate::views::trouble::UpdateStatus;
 
 /// A leader election makes the event store unreadable for less than this.
 const MIN_OUTAGE: Duration = Duration::from_secs(5);
 
 /// What is simulated, and the `link` to the web page.
-pub(super) fn opening(form: Form, stage: &Stage, options: &Options, link: anyhow::Result<String>) -> Screen {
-    let page = match (link, form) {
-        (Ok(link), Form::Short) => format!("Watch it at {link}"),
-        (Ok(link), Form::Full) => format!("watch and control the update in a browser: {link}"),
-        (Err(error), _) => format!("cannot serve the web page: {error}"),
+pub(super) fn opening(is_live: bool, stage: &Stage, options: &Options, link: anyhow::Result<String>) -> Screen {
+    let page = match link {
+        Ok(link) if is_live => format!("Watch it at {link}"),
+        Ok(link) => format!("watch and control the update in a browser: {link}"),
+        Err(error) => format!("cannot serve the web page: {error}"),
     };
-    if form == Form::Full {
+    if !is_live {
         return Screen::of_lines([startup_message(stage, options), page]);
     }
 
@@ -68,30 +67,22 @@ pub(super) fn kill_message(update: &Update) -> String {
 
 /// The live lines of `apply`, and the writes so far.
 pub(super) fn live(Reading { tracked, outage, writes, at }: Reading<'_>) -> Screen {
-    let status = StatusReader::default().status_at(tracked, None, at);
+    let status = crate::rehearsal::reader().status_at(tracked, None, at);
     let silence = (outage >= MIN_OUTAGE).then(|| silence_line(tracked, outage, at));
     let live = LiveFacts { silence, ..LiveFacts::default() };
-    let mut screen = status.without_remedies(tracked.history.update()).live_screen(&live);
+    let mut screen = status.live_screen(&live);
     screen.push(format!("writes: {} acknowledged; {}", writes.acknowledged, longest_wait(writes.longest_gap)));
     screen
 }
 
 /// The result of `apply`, the report's remarks, and the evidence on the writes.
 pub(super) fn result(status: &UpdateStatus, report: &Report) -> Screen {
-    // Their lines in the frame end with remedies.
-    let mut shown = status.clone();
-    shown.progress.reasons.clear();
-    shown.progress.code = None;
-
-    let mut screen = shown.frame(Form::Short, Steps::Omitted);
-    for reason in &status.progress.reasons {
-        screen.push(format!("rejected: {}: {}", reason.code, reason.found));
-    }
+    let mut screen = status.frame(Steps::Omitted);
     if let Some(code) = &status.progress.code {
         screen.push(format!("failed: {code}; see docs/troubleshooting.md"));
     }
     for remark in &report.remarks {
-        if !status.status.notices.iter().any(|notice| notice.message == *remark) {
+        if !status.status.notices.iter().any(|notice| notice.message.as_str() == remark) {
             screen.push(format!("note: {remark}"));
         }
     }

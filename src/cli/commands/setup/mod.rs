@@ -23,7 +23,7 @@ use crate::app::first_write::{candidates, to_store};
 use crate::cli::args::global::Global;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::node_check::CHECK_THE_NODES;
-use crate::cli::output::print::{note, print_screen};
+use crate::cli::output::print::{PLAIN, note, warn};
 use crate::cli::queries::permissions;
 use crate::cli::wire;
 use crate::cli::wire::Adapters;
@@ -31,7 +31,7 @@ use crate::config::{Config, DEFAULT_FILE, Overrides, relative_if_below};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::views::screen::Screen;
-use crate::views::{plain, quoted};
+use crate::views::{Suggestion, Text, plain, quoted, text};
 
 /// Options of `setup`.
 #[derive(Args, Debug)]
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     let name = name::choose(args.cluster.as_ref(), &store, &instances).await;
     let written = destination.write(&name, &nodes, &store, &instances)?;
 
-    ignore_broken_pipe(print_screen(&summary(&name, &nodes, &instances)))?;
+    ignore_broken_pipe(PLAIN.print(summary(&name, &nodes, &instances)))?;
     note_warnings(&nodes, &store, &instances);
     check_store(file.clone(), store.tls).await;
     note_next_steps(&file, &written);
@@ -122,31 +122,32 @@ fn summary(name: &ClusterName, nodes: &Nodes, instances: &Instances) -> Screen {
 
 fn note_warnings(nodes: &Nodes, store: &ChosenStore, instances: &Instances) {
     for warning in nodes.warnings.iter().chain(&store.warnings).chain(&instances.warnings) {
-        note(&plain(&format!("warning: {warning}")));
+        warn(warning);
     }
     for entry in &instances.stale {
         note(&plain(&format!("note: {}", entry.note())));
     }
     for group in instances.groups() {
-        note(&plain(&format!(
-            "warning: updates are refused for members of Auto Scaling group {group}; to allow them, uncomment \
+        warn(&format!(
+            "updates are refused for members of Auto Scaling group {group}; to allow them, uncomment \
              `auto_scaling_groups` in the configuration (docs/how-to/auto-scaling.md)"
-        )));
+        ));
     }
 }
 
 fn note_next_steps(file: &Path, written: &[PathBuf]) {
     let written: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
-    let config = if file == Path::new(DEFAULT_FILE) {
-        String::new()
-    } else {
-        format!(" --config {}", quoted(&file.to_string_lossy()))
-    };
-    note(&format!(
-        "\nWrote {}. Next, check your permissions and preview an update:\n  esdb-rollout{config} doctor\n  \
-         esdb-rollout{config} plan --target-type TYPE\n{CHECK_THE_NODES}",
-        written.join(" and ")
-    ));
+    let mut out = PLAIN.clone();
+    if file != Path::new(DEFAULT_FILE) {
+        out.audience.options = format!("--config {} ", quoted(&file.to_string_lossy()));
+    }
+    out.note(vec![
+        Text::default(),
+        text!("Wrote {}. Next, check your permissions and preview an update:", written.join(" and ")),
+        text!("  {}", Suggestion::Bare("doctor")),
+        text!("  {}", Suggestion::Bare("plan --target-type TYPE")),
+        CHECK_THE_NODES.into(),
+    ]);
 }
 
 /// Reports what to settle before the first write, with the written configuration. Any other problem is left to `doctor`.

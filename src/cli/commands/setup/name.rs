@@ -8,14 +8,13 @@ use tokio::time::timeout;
 use super::instances::Instances;
 use super::store::ChosenStore;
 use crate::app::failure::Failure;
-use crate::cli::output::print::note;
+use crate::cli::output::print::warn;
 use crate::cli::wire::credentials;
 use crate::domain::ids::ClusterName;
 use crate::esdb::{EventStoreLog, StoreConfig};
 use crate::plan::{PlannedName, other_names};
 use crate::ports::SystemClock;
 use crate::store::names::planned_names;
-use crate::views::plain;
 
 /// The cluster's name if nothing suggests one.
 const DEFAULT_NAME: &str = "main";
@@ -32,7 +31,7 @@ pub(super) fn parse(text: &str) -> Result<ClusterName, String> {
 /// The `given` name, or else the one in the event store, or else one from the tags. Warns of any other name in use.
 pub(super) async fn choose(given: Option<&ClusterName>, store: &ChosenStore, instances: &Instances) -> ClusterName {
     let names = read_names(given, store).await.unwrap_or_else(|failure| {
-        note(&plain(&format!("warning: cannot check whether the cluster already has a name: {failure}")));
+        warn(&format!("cannot check whether the cluster already has a name: {failure}"));
         Vec::new()
     });
 
@@ -41,7 +40,7 @@ pub(super) async fn choose(given: Option<&ClusterName>, store: &ChosenStore, ins
     let name = given.cloned().or(stored).unwrap_or_else(|| name_from_tags(instances));
 
     for other in other_names(Some(&name), &instances.matched, &names) {
-        note(&plain(&format!("warning: {other}; {}", other.remedy(&name))));
+        warn(&format!("{other}; {}", other.remedy(&name)));
     }
     name
 }
@@ -53,7 +52,7 @@ async fn read_names(given: Option<&ClusterName>, store: &ChosenStore) -> Result<
         credentials: credentials(store.login.as_ref())?,
         connection_name: "esdb-rollout setup".to_owned(),
     };
-    let log = EventStoreLog::new(config).map_err(Failure::usage)?;
+    let log = EventStoreLog::new(config).map_err(Failure::invalid)?;
 
     let configured = Vec::from_iter(given.cloned());
     match timeout(TIMEOUT, planned_names(&log, &SystemClock::start(), &configured)).await {

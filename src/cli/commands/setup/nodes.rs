@@ -16,7 +16,7 @@ use crate::domain::ids::Address;
 use crate::domain::membership::unreachable_clients_address;
 use crate::esdb::{AdminConfig, CertificateRejection, HttpAdmin, Transport, TransportProbe};
 use crate::ports::{ClusterAdmin, NodeError};
-use crate::views::{plain, quoted};
+use crate::views::{Suggestion, plain, quoted, text};
 
 const SET_CA: &str = "pass the certificate of the cluster's CA with --ca-file FILE";
 const REMEDIES: Remedies<'static> = Remedies {
@@ -117,16 +117,15 @@ async fn connect(target: &GivenCluster) -> Result<Seed, Failure> {
 /// Fails if the host contradicts the TLS setting that `ADDRESS` states.
 fn check_tls_setting(seed: &Address, transport: &Transport, stated_tls: Option<bool>) -> Result<(), Failure> {
     let uses_tls = transport.certificate.is_some();
+    let setup = Suggestion::Arguments(format!("setup {}", quoted(&seed.to_string())));
     match stated_tls {
-        Some(true) if !uses_tls => Err(Failure::usage(format!(
-            "{seed} does not use TLS, but ADDRESS requires it; if the cluster is meant to be insecure, run: \
-             esdb-rollout setup {}",
-            quoted(&seed.to_string())
+        Some(true) if !uses_tls => Err(Failure::usage(text!(
+            "{seed} does not use TLS, but ADDRESS requires it; if the cluster is meant to be insecure, run: {}",
+            setup
         ))),
-        Some(false) if uses_tls => Err(Failure::usage(format!(
-            "{seed} uses TLS, but ADDRESS disables it; run: esdb-rollout setup {}",
-            quoted(&seed.to_string())
-        ))),
+        Some(false) if uses_tls => {
+            Err(Failure::usage(text!("{seed} uses TLS, but ADDRESS disables it; run: {}", setup)))
+        }
         _ => Ok(()),
     }
 }
@@ -169,7 +168,7 @@ async fn log_in(
         let credentials = credentials(login.as_ref())?;
         let user = credentials.as_ref().map(|credentials| credentials.user.clone());
         let has_default_password = credentials.as_ref().is_some_and(|login| login.password == DEFAULT_PASSWORD);
-        let admin = HttpAdmin::new(AdminConfig { credentials, ..anonymous.clone() }).map_err(Failure::usage)?;
+        let admin = HttpAdmin::new(AdminConfig { credentials, ..anonymous.clone() }).map_err(Failure::invalid)?;
         let access = access(&admin, seed).await.map_err(not_a_node)?;
 
         let problem = match (access, user) {

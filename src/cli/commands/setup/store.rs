@@ -62,7 +62,7 @@ impl GivenStore {
         let Some(store) = config.store else { return Ok(None) };
 
         let connection =
-            ConnectionString::of_application(&store.connection).map_err(|e| Failure::usage(e).during("--store"))?;
+            ConnectionString::of_application(&store.connection).map_err(|e| Failure::invalid(e).during("--store"))?;
         warn_about_login("--store", &store.connection);
         let embedded = connection.credentials().map(|c| Login { user: c.user.clone(), password: c.password.clone() });
         Ok(Some(Self { login: store.login.or(embedded.map(LoginSource::Given)), connection }))
@@ -159,7 +159,7 @@ async fn given_store(given: GivenStore, cluster: &GivenCluster, nodes: &Nodes) -
 
 /// Checks that a host responds with the given TLS setting, and that the store's client accepts the certificates.
 async fn check(connection: &ConnectionString, config: &StoreConfig) -> Result<(), Failure> {
-    let probe = &TransportProbe::new(config.ca_file.as_deref()).map_err(Failure::usage)?;
+    let probe = &TransportProbe::new(config.ca_file.as_deref()).map_err(Failure::invalid)?;
     let attempts = connection.hosts().iter().map(|host| Box::pin(async move { Ok((host, probe.detect(host).await?)) }));
     let ((host, transport), _) = select_ok(attempts)
         .await
@@ -171,14 +171,14 @@ async fn check(connection: &ConnectionString, config: &StoreConfig) -> Result<()
         return Err(Failure::usage(format!("{host} {uses} TLS; set tls={tls} in its connection string")));
     }
 
-    let voters = config.advertised_voters().await.map_err(Failure::usage)?;
+    let voters = config.advertised_voters().await.map_err(Failure::invalid)?;
     if voters.iter().any(is_ipv6) {
         return Err(Failure::usage(IPV6));
     }
 
     let rejection = match explain_rejection(host, &transport, REMEDIES) {
         Some(rejection) if connection.verifies_certificates() => Some(rejection),
-        _ => rejected_store_voter(config, REMEDIES).await.map_err(Failure::usage)?,
+        _ => rejected_store_voter(config, REMEDIES).await.map_err(Failure::invalid)?,
     };
     match rejection {
         Some((problem, remedy)) => Err(Failure::usage(plain(&format!("{problem}; {remedy}")))),

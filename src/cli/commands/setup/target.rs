@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::SetupArgs;
 use crate::app::failure::Failure;
-use crate::cli::output::print::note;
+use crate::cli::output::print::warn;
 use crate::config::{Login, LoginSource, SecretFile, address, cluster_dns, text};
 use crate::domain::ids::Address;
 use crate::esdb::ConnectionString;
@@ -38,15 +38,13 @@ pub(super) fn warn_about_login(source: &str, connection: &str) {
         && let Some((login, _)) = after_scheme.rsplit_once('@')
         && login.contains(['%', '+'])
     {
-        note(&format!(
-            "warning: the credentials in {source} are percent-decoded, and a + stays a +. The .NET client decodes \
+        warn(&format!(
+            "the credentials in {source} are percent-decoded, and a + stays a +. The .NET client decodes \
              nothing, and the Java client reads a + as a space. Write a literal % as %25, and a space as %20"
         ));
     }
     if query.split('&').any(|pair| pair.to_ascii_lowercase().starts_with("usercertfile=")) {
-        note(&format!(
-            "warning: userCertFile in {source} is ignored, because esdb-rollout needs a user with a password"
-        ));
+        warn(&format!("userCertFile in {source} is ignored, because esdb-rollout needs a user with a password"));
     }
 }
 
@@ -103,7 +101,7 @@ impl GivenCluster {
     }
 
     fn parse_connection_string(text: &str) -> Result<Self, Failure> {
-        let parsed = ConnectionString::of_application(text).map_err(Failure::usage)?;
+        let parsed = ConnectionString::of_application(text).map_err(Failure::invalid)?;
         let login = parsed.credentials().map(|c| Login { user: c.user.clone(), password: c.password.clone() });
         Ok(Self {
             hosts: parsed.hosts().to_vec(),

@@ -11,12 +11,12 @@ use anyhow::Context;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::cli::output::print::{note, note_screen};
+use crate::cli::output::print::{PLAIN, note};
 use crate::config::DEFAULT_FILE;
 use crate::exit::Exit;
 use crate::rehearsal::{ACCESS_KEY_ID, REGION, SECRET_ACCESS_KEY, SimOptions, Stage};
-use crate::views::quoted;
 use crate::views::screen::Screen;
+use crate::views::{Suggestion, quoted, text};
 
 /// The inherited variables, besides `PATH` and `LC_*`.
 const INHERITED: [&str; 12] = [
@@ -58,7 +58,7 @@ pub(super) async fn run(
         tempfile::Builder::new().prefix("esdb-rollout-").permissions(fs::Permissions::from_mode(0o700)).tempdir();
     let home = home.context("cannot create the shell's directory; check TMPDIR")?;
     let mut bash = prepare(home.path(), stage.ec2_url()).context("cannot prepare the shell's directory")?;
-    note_screen(&greeting(stage, sim_options, user)?);
+    PLAIN.note(greeting(stage, sim_options, user)?);
 
     let mut shell = bash.spawn().context("--shell needs `bash` on the PATH, and cannot start it")?;
     let exit = tokio::select! {
@@ -133,16 +133,20 @@ fn greeting(stage: &Stage, sim_options: &SimOptions, user: &str) -> anyhow::Resu
     screen.push("This shell is in a temporary directory, and its AWS is simulated too.");
     screen.push("`exit` stops everything, and removes that directory.");
 
-    let setup = format!("Next: esdb-rollout setup {first} --cluster prod");
+    let setup =
+        |options: &str| text!("Next: {}", Suggestion::Arguments(format!("setup {first} --cluster prod{options}")));
     let Some(secrets) = stage.secrets() else {
-        screen.push(setup);
+        screen.push(setup(""));
         return Ok(screen);
     };
     let ca = argument(&secrets.ca_file())?;
     let login = argument(&secrets.credentials_file(user))?;
     let admin = argument(&secrets.credentials_file("admin"))?;
-    screen.push(format!("{setup} --ca-file {ca} --credentials-file {login}"));
-    screen.push(format!("Then: esdb-rollout init --worker-user {user} --credentials-file {admin}"));
+    screen.push(setup(&format!(" --ca-file {ca} --credentials-file {login}")));
+    screen.push(text!(
+        "Then: {}",
+        Suggestion::Arguments(format!("init --worker-user {user} --credentials-file {admin}"))
+    ));
     Ok(screen)
 }
 

@@ -4,21 +4,20 @@ use std::collections::BTreeSet;
 
 use crate::app::failure::Failure;
 use crate::app::waiting_requests::unassigned_requests;
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::{ShortId, default_update};
-use crate::cli::output::print::{form, note, print, print_screen};
-use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::queries::heard::reader;
+use crate::cli::output::print::{print, warn};
 use crate::cli::queries::other_names;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::window::date;
-use crate::ports::{Clock, EventLog};
+use crate::ports::Clock;
 use crate::store::tracked::{Tracked, concurrently};
 use crate::update::History;
-use crate::views::plain;
-use crate::views::screen::{Form, Screen, Text};
+use crate::views::screen::Screen;
 use crate::views::status::Status;
 use crate::views::trouble::UpdateStatus;
+use crate::views::{Suggestion, Text, Tone, text};
 use crate::worker::{Freeze, frozen};
 
 const UNKNOWN: &str = "unknown";
@@ -55,71 +54,69 @@ impl ClusterRow<'_> {
             Err(_) => UNKNOWN.into(),
         };
         let nodes = self.status.brief().unwrap_or_else(|| UNKNOWN.to_owned());
-        vec![self.name.as_str().into(), nodes.into(), freeze.into(), update]
+        let nodes = if self.status.is_impaired() { Tone::Bad.of(&nodes) } else { nodes.into() };
+        vec![self.name.as_str().into(), nodes, freeze.into(), update]
     }
 }
 
 fn update_cell(account: &UpdateStatus) -> Text {
     let overview = &account.progress;
     let problem = match account.own_problem() {
-        Some(_) if form() == Form::Short && account.requested_gate().is_some() => ", needs approval".into(),
+        Some(_) if account.audience.is_brief && account.requested_gate().is_some() => ", needs approval".into(),
         Some(problem) if problem.code != overview.state_word() => format!(" [{}]", problem.code),
         _ => String::new(),
     };
 
     let summary = Text::from(format!("{}: {}{problem}", overview.what(), overview.state_with_rollback()));
-    match form() {
-        Form::Full => summary.then(", update ").then(Text::id(overview.update)),
-        Form::Short => summary,
-    }
+    if account.audience.is_brief { summary } else { text!("{}, update {}", summary, overview.update) }
 }
 
 /// Prints one line for each configured cluster. What cannot be read is unknown, and hides nothing else.
 ///
 /// # Errors
 /// The event store is unavailable. The lines are printed first.
-pub(crate) async fn show(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<(), Failure> {
-    let names = Vec::from_iter(polls.config.clusters.keys().cloned());
+pub(super) async fn show(client @ Client { config, log, clock, .. }: Client<'_>) -> Result<(), Failure> {
+    let names = Vec::from_iter(config.clusters.keys().cloned());
     // The search for the update to show in full repeats this read, and reports its problems.
-    let unassigned = unassigned_requests(log, polls.clock, &names, |warning| tracing::debug!(warning)).await;
-    let reads = names.iter().map(|name| read(name, unassigned.as_deref().map_err(Failure::to_string), polls, log));
+    let unassigned = unassigned_requests(log, clock, &names, |warning| tracing::debug!(warning)).await;
+    let reads = names.iter().map(|name| read(name, unassigned.as_deref().map_err(Failure::to_string), client));
     let rows = concurrently(reads.collect()).await;
 
-    let cells = rows.iter().map(|row| row.cells(polls.clock));
-    ignore_broken_pipe(print_screen(&Screen::of_table(&["CLUSTER", "NODES", "FROZEN", "UPDATE"], cells)))?;
+    let cells = rows.iter().map(|row| row.cells(clock));
+    ignore_broken_pipe(client.out.print(Screen::of_table(&["CLUSTER", "NODES", "FROZEN", "UPDATE"], cells)))?;
 
     unassigned?;
     let errors = rows.iter().flat_map(|row| [row.freeze.as_ref().err(), row.update.as_ref().err()]).flatten();
     for error in BTreeSet::from_iter(errors) {
-        note(&plain(&format!("warning: {error}")));
+        warn(&error.to_string());
     }
 
     let unplanned = Vec::from_iter(rows.iter().filter(|row| row.lacks_a_plan()).map(|row| row.name.clone()));
-    other_names::warn(&unplanned, polls, log).await;
+    other_names::warn(&unplanned, client).await;
     ignore_broken_pipe(print(""))
 }
 
-/// The update that a terminal shows below those lines. If there is no single one, it gets the next command instead.
-pub(crate) async fn select(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Option<UpdateId>, Failure> {
-    let names = Vec::from_iter(polls.config.clusters.keys().cloned());
-    let candidates = ShortId::Latest.candidates(&names, log, polls.clock).await?;
+/// The update to show below those lines. If there is no single one, prints the next command instead.
+pub(super) async fn select(
+    client @ Client { config, log, clock, .. }: Client<'_>,
+) -> Result<Option<UpdateId>, Failure> {
+    let names = Vec::from_iter(config.clusters.keys().cloned());
+    let candidates = ShortId::Latest.candidates(&names, log, clock).await?;
     if let [only] = &candidates[..] {
         return Ok(Some(only.update));
     }
-    note("For details: esdb-rollout status --cluster NAME");
+    client.note(text!("For details: {}", Suggestion::Bare("status --cluster NAME")));
     Ok(None)
 }
 
 async fn read<'a>(
     name: &'a ClusterName,
     unassigned: Result<&[Tracked], String>,
-    polls: &ClusterPolls<'_>,
-    log: &dyn EventLog,
+    client @ Client { log, clock, .. }: Client<'_>,
 ) -> ClusterRow<'a> {
-    let clock = polls.clock;
     let (freeze, update) = match unassigned {
         Ok(unassigned) => {
-            let (freeze, update) = tokio::join!(frozen(log, name, clock.wall()), update(name, unassigned, polls, log));
+            let (freeze, update) = tokio::join!(frozen(log, name, clock.wall()), update(name, unassigned, client));
             (freeze.map_err(|error| error.to_string()), update.map_err(|failure| failure.to_string()))
         }
         Err(outage) => (Err(outage.clone()), Err(outage)),
@@ -127,7 +124,7 @@ async fn read<'a>(
 
     let status = match &update {
         Ok(Some(update)) => update.account.status.clone(),
-        Ok(None) | Err(_) => Status::of(name, polls.poll(name, &[]).await.as_ref(), &History::default(), clock.wall()),
+        Ok(None) | Err(_) => Status::of(name, client.poll(name, &[]).await.as_ref(), &History::default(), clock.wall()),
     };
     ClusterRow { name, status, freeze, update }
 }
@@ -135,18 +132,17 @@ async fn read<'a>(
 async fn update(
     name: &ClusterName,
     unassigned: &[Tracked],
-    polls: &ClusterPolls<'_>,
-    log: &dyn EventLog,
+    client @ Client { log, clock, .. }: Client<'_>,
 ) -> Result<Option<ShownUpdate>, Failure> {
     let Some(update) = default_update(name, unassigned, log).await? else { return Ok(None) };
-    let tracked = Tracked::read(log, polls.clock, update).await?;
-    let mut reader = reader(polls.config).with_the_cluster();
+    let tracked = Tracked::read(log, clock, update).await?;
+    let mut reader = client.reader().with_the_cluster();
     reader.set_later(&tracked, &[]);
-    reader.read_or_log(&tracked, log, polls.clock).await;
+    reader.read_or_log(&tracked, log, clock).await;
 
-    let poll = polls.poll(name, reader.members(&tracked)).await;
+    let poll = client.poll(name, reader.members(&tracked)).await;
     Ok(Some(ShownUpdate {
-        account: reader.status(&tracked, poll.as_ref(), polls.clock),
+        account: reader.status(&tracked, poll.as_ref(), clock),
         has_a_plan: !reader.members(&tracked).is_empty(),
     }))
 }

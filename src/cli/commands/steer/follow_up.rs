@@ -4,10 +4,8 @@ use std::io::IsTerminal;
 
 use clap::Args;
 
-use super::advice::Advice;
-use super::{await_effect, offer_help, print_revision, send};
+use super::{Affected, await_effect, offer_help, print_revision, send};
 use crate::app::append::append_command;
-use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
 use crate::app::follow_up::{Resolved, Unresolved, withdraw_replaced};
 use crate::app::kept_nodes::advice_in_advance;
@@ -17,24 +15,23 @@ use crate::app::unfinished::Replacement;
 use crate::app::validation::KnownCommands;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::update::{LATEST_HELP, UpdateArgs};
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::follow::response::{Delays, not_submitted, report_response, update_ahead_warning};
 use crate::cli::named::{self, Selection, ShortId};
-use crate::cli::output::print::{form, note, note_screen, print};
-use crate::cli::output::status::run_command;
-use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::output::print::{note, print};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::Event;
 use crate::event::window::closed;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog};
+use crate::ports::Clock;
 use crate::store::status::has_only_apply;
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::{FollowUp, Instruction, Meaning, Refusal, Verb};
 use crate::views::operation::{change_noun, preposition};
-use crate::views::plain;
 use crate::views::plan::not_yet;
-use crate::views::screen::{Form, Screen, Text};
+use crate::views::screen::Screen;
+use crate::views::{Suggestion, Text, plain, text};
 
 /// The text after the options in the help of `retry`.
 const RETRY_HELP: &str = concat!(
@@ -128,31 +125,25 @@ pub async fn rollback(selection: &Selection<'_>, in_window: bool, asked: ByAndWh
 }
 
 /// Carries out an instruction. If it names no update, its subject is in one of `clusters`.
-pub async fn execute(
-    instruction: &Instruction,
-    clusters: &[ClusterName],
-    log: &dyn EventLog,
-    polls: &ClusterPolls<'_>,
-) -> Result<Exit, Failure> {
-    store(instruction, clusters, log, polls).await.map(Advice::show)
+pub async fn execute(instruction: &Instruction, clusters: &[ClusterName], client: Client<'_>) -> Result<Exit, Failure> {
+    Ok(store(instruction, clusters, client).await?.show(client).await)
 }
 
 pub(super) async fn store(
     instruction: &Instruction,
     clusters: &[ClusterName],
-    log: &dyn EventLog,
-    polls: &ClusterPolls<'_>,
-) -> Result<Advice, Failure> {
-    let resolved = Box::pin(resolve(instruction, clusters, log, polls.clock)).await?;
-    Box::pin(carry_out(&resolved, log, polls)).await.map(|(_, advice)| advice)
+    client: Client<'_>,
+) -> Result<Affected, Failure> {
+    let resolved = Box::pin(resolve(instruction, clusters, client)).await?;
+    Box::pin(carry_out(&resolved, client)).await.map(|(_, affected)| affected)
 }
 
 pub(crate) async fn resolve(
     instruction: &Instruction,
     clusters: &[ClusterName],
-    log: &dyn EventLog,
-    clock: &dyn Clock,
+    client: Client<'_>,
 ) -> Result<Resolved, Failure> {
+    let Client { log, clock, .. } = client;
     if let Verb::Retry(id) | Verb::Rollback { of: Some(id), .. } = instruction.verb {
         let subject = Tracked::read(log, clock, id).await?;
         return Resolved::of_named(instruction, subject, log, clock, note).await;
@@ -160,51 +151,46 @@ pub(crate) async fn resolve(
 
     let resolved = Resolved::among(instruction, clusters, log, clock, note).await?;
     let resolved = resolved.map_err(|Unresolved(found)| ShortId::TheOnly.no_single_match(&found, clusters, clock))?;
-    if form() == Form::Full || clusters.len() > 1 {
-        named::announce(&resolved.subject);
+    if !client.is_brief() || clusters.len() > 1 {
+        named::announce(&resolved.subject, client);
     }
     Ok(resolved)
 }
 
 /// Stores what an instruction means, unless its subject is a guess. Returns the update that carries it out.
-pub(crate) async fn carry_out(
-    resolved: &Resolved,
-    log: &dyn EventLog,
-    polls: &ClusterPolls<'_>,
-) -> Result<(UpdateId, Advice), Failure> {
+pub(crate) async fn carry_out(resolved: &Resolved, client: Client<'_>) -> Result<(UpdateId, Affected), Failure> {
     const IDLE: &str = "no update is in progress";
-    let clock = polls.clock;
     let subject = &resolved.subject;
     match &resolved.resolution.meaning {
         Meaning::Refuse(refusal @ Refusal::AlreadyRolledBack) => Err(resolved.refuse(refusal)),
         Meaning::Refuse(refusal) if resolved.resolution.is_guess => {
-            Err(Failure::usage(resolved.refuse(refusal)).during(IDLE))
+            Err(Failure::usage(resolved.refuse(refusal).screen()).during(IDLE))
         }
         Meaning::Refuse(refusal) => Err(resolved.refuse(refusal)),
-        _ if resolved.resolution.is_guess => Err(Failure::usage(IDLE).with_remedy(format!(
-            "to roll back the latest resize{}: esdb-rollout rollback {}",
+        _ if resolved.resolution.is_guess => Err(Failure::usage(IDLE).with_remedy(text!(
+            "to roll back the latest resize{}: {}",
             subject.state().rollback_target(),
-            subject.update
+            Suggestion::Rollback(subject.update)
         ))),
         Meaning::Append(_) if resolved.resolution.only_cancels && !subject.as_recent().has_started() => {
-            Err(refuse_to_cancel(resolved, clock))
+            Err(refuse_to_cancel(resolved, client.clock))
         }
         Meaning::Append(command) => {
-            note_what_is_kept(resolved);
-            let advice = append(subject, command, log, clock).await?;
-            Ok((subject.update, advice))
+            let affected = append(subject, command, client).await?;
+            note_what_is_kept(resolved, client);
+            Ok((subject.update, affected))
         }
         Meaning::Submit(follow_up) => {
-            let update = submit_follow_up(follow_up, log, polls).await?;
+            let update = submit_follow_up(follow_up, client).await?;
             for caveat in [resolved.caveat(follow_up), resolved.lost_start_time(follow_up)].into_iter().flatten() {
                 note(caveat);
             }
-            report_follow_up(resolved, follow_up, update, log, polls).await?;
-            Ok((update, Advice::default()))
+            report_follow_up(resolved, follow_up, update, client).await?;
+            Ok((update, Affected::default()))
         }
         Meaning::Continue { update, resume } => {
-            let advice = continue_update(subject, resolved.update(*update), resume.as_ref(), log, clock).await?;
-            Ok((*update, advice))
+            let affected = continue_update(subject, resolved.update(*update), resume.as_ref(), client).await?;
+            Ok((*update, affected))
         }
     }
 }
@@ -213,25 +199,26 @@ pub(crate) async fn carry_out(
 fn refuse_to_cancel(resolved: &Resolved, clock: &dyn Clock) -> Failure {
     let id = resolved.subject.update;
     let subject = plain(&resolved.subject.progress(clock).subject());
-    let mut remedy = format!("to cancel it: esdb-rollout cancel {id}");
+    let mut remedy = vec![text!("to cancel it: {}", Suggestion::Cancel(id))];
     if let Some(resize) = resolved.undoable_resize() {
         let target = resize.state().rollback_target();
-        remedy += &format!("\nThen, to roll back the last resize{target}: esdb-rollout rollback {}", resize.update);
+        remedy.push(text!("Then, to roll back the last resize{target}: {}", Suggestion::Rollback(resize.update)));
     }
     Failure::usage(format!("nothing was changed: the {subject} has touched no node, so it has nothing to roll back"))
         .with_remedy(remedy)
 }
 
-fn note_what_is_kept(resolved: &Resolved) {
+fn note_what_is_kept(resolved: &Resolved, client: Client<'_>) {
     if let Some(kept) = resolved.kept_nodes() {
-        note(&advice_in_advance(&kept));
+        client.note(advice_in_advance(&kept));
     }
 }
 
-async fn append(subject: &Tracked, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Advice, Failure> {
+async fn append(subject: &Tracked, command: &Event, client: Client<'_>) -> Result<Affected, Failure> {
+    let affected = send(subject.update, command, client).await?;
     let state = subject.state();
     let window = state.request.as_ref().and_then(|request| request.window.as_ref());
-    let closed_window = window.and_then(|window| closed(window, clock.wall()));
+    let closed_window = window.and_then(|window| closed(window, client.clock.wall()));
     match (command, closed_window) {
         (Event::CancelRequested(_), _) => note("the update has changed nothing yet, so it is cancelled"),
         (Event::RollbackRequested(_), Some(closed)) if state.to_roll_back().next().is_some() => note(&format!(
@@ -239,25 +226,21 @@ async fn append(subject: &Tracked, command: &Event, log: &dyn EventLog, clock: &
         )),
         _ => {}
     }
-
-    send(subject.update, command, log, clock).await
+    Ok(affected)
 }
 
-pub(crate) async fn submit_follow_up(
-    follow_up: &FollowUp,
-    log: &dyn EventLog,
-    polls: &ClusterPolls<'_>,
-) -> Result<UpdateId, Failure> {
+pub(crate) async fn submit_follow_up(follow_up: &FollowUp, client: Client<'_>) -> Result<UpdateId, Failure> {
+    let Client { log, clock, .. } = client;
     let request = &follow_up.request;
     let prepare = async {
-        let seen = polls.see(&request.cluster).await;
-        withdraw_replaced(follow_up, log, polls.clock).await?;
+        let seen = client.see(&request.cluster).await;
+        withdraw_replaced(follow_up, log, clock).await?;
         Ok(seen)
     };
 
     // Only the worker's configuration says whether it still has the command.
     let submission = Submission::of_follow_up(follow_up, Vec::new());
-    let submitted = Box::pin(submit(None, &submission, &KnownCommands::default(), prepare, log, polls.clock)).await;
+    let submitted = Box::pin(submit(None, &submission, &KnownCommands::default(), prepare, log, clock)).await;
     Ok(submitted.map_err(|error| not_submitted(error, request))?.update)
 }
 
@@ -274,41 +257,39 @@ async fn report_follow_up(
     resolved: &Resolved,
     follow_up: &FollowUp,
     update: UpdateId,
-    log: &dyn EventLog,
-    polls: &ClusterPolls<'_>,
+    client: Client<'_>,
 ) -> Result<(), Failure> {
-    let clock = polls.clock;
+    let Client { log, clock, .. } = client;
     let request = &follow_up.request;
-    let replaces = request.supersedes.map(|old| format!("; update {old} ends first, with every node running"));
+    let replaces = request.supersedes.map(|old| text!("; update {} ends first, with every node running", old));
     ignore_broken_pipe(print(&update.to_string()))?;
-    note(&format!("a new update was requested: {}{}", describe(follow_up), replaces.unwrap_or_default()));
-    if let Some(advice) = resolved.missing_waivers(follow_up) {
-        note(&advice);
-    }
+    client.note(text!("a new update was requested: {}{}", describe(follow_up), replaces.unwrap_or_default()));
+    client.note(Screen::of_lines(resolved.missing_waivers(follow_up)));
 
     let delays = Delays { start: not_yet(request, clock.wall(), clock.zone()), freeze: None };
     let subject = resolved.subject.state();
     if subject.end.is_some() && has_only_apply(log, clock, subject).await {
-        delays.note(None);
+        delays.note(None, client);
         // The request is stored, so a failure to read it is not an error.
         let stored = Tracked::read(log, clock, update).await;
         if let Ok(request) = stored.inspect_err(|error| tracing::debug!(%error, "cannot read the new request"))
             && let Some(warning) = Box::pin(update_ahead_warning(&request, log, clock)).await
         {
-            note(&format!("{warning}\nOnce that update has ended, run this one: {}", run_command(update)));
+            client.note(warning);
+            client.note(text!("Once that update has ended, run this one: {}", Suggestion::Run(update)));
         } else {
-            note(&format!("to run it: {}", run_command(update)));
+            client.note(text!("to run it: {}", Suggestion::Run(update)));
         }
     } else {
-        report_response(&delays, Replacement::CancelFirst, log, clock, polls.config, update).await?;
+        report_response(&delays, Replacement::CancelFirst, update, client).await?;
     }
 
-    note_what_is_kept(resolved);
-    booking_lines(&request.cluster, Some(update), log, clock).await.iter().for_each(|line| note(line));
+    note_what_is_kept(resolved, client);
+    client.note_bookings(&request.cluster, Some(update)).await;
     if request.not_before.is_some() {
         let is_picked_up = Tracked::read(log, clock, update).await.is_ok_and(|new| new.state().holder.is_some());
         let stage = if is_picked_up { RetryStage::PickedUp(update) } else { RetryStage::Stored(update) };
-        note_screen(&start_without_waiting(resolved, follow_up, stage));
+        client.note(start_without_waiting(resolved, follow_up, stage));
     }
     Ok(())
 }
@@ -324,14 +305,14 @@ pub(super) enum RetryStage {
 /// Says that a retry keeps its start time, and how to do without.
 pub(super) fn start_without_waiting(resolved: &Resolved, follow_up: &FollowUp, stage: RetryStage) -> Screen {
     let when = if follow_up.request.window.is_some() { "in the next window" } else { "now" };
-    let apply = resolved.apply_command(follow_up);
+    let apply = |further: &str| resolved.apply_command(follow_up, further);
     let mut screen = Screen::of_lines([format!("The retry keeps the start time. To start {when} instead:")]);
 
     // Only a request that a worker has picked up can be superseded. Any can be cancelled.
     match stage {
-        RetryStage::PickedUp(update) => screen.push(format!("{apply} --supersede {update}")),
-        RetryStage::Stored(update) => screen.push_all([format!("esdb-rollout cancel {update}"), apply]),
-        RetryStage::NotStored => screen.push(apply),
+        RetryStage::PickedUp(update) => screen.push(apply(&format!(" --supersede {update}"))),
+        RetryStage::Stored(update) => screen.push_all([Suggestion::Cancel(update), apply("")]),
+        RetryStage::NotStored => screen.push(apply("")),
     }
     screen
 }
@@ -342,9 +323,8 @@ async fn continue_update(
     subject: &Tracked,
     existing: &Tracked,
     resume: Option<&Event>,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Advice, Failure> {
+    client: Client<'_>,
+) -> Result<Affected, Failure> {
     let update = existing.update;
     if update == subject.update
         && let Some(revision) = subject.state().rollback_at
@@ -354,22 +334,15 @@ async fn continue_update(
         ignore_broken_pipe(print(&update.to_string()))?;
     }
 
-    let headline = plain(&existing.progress(clock).headline());
-    if let Some(resume) = resume {
-        if form() == Form::Full {
-            note(&format!("update {update} does that already, so it is resumed\n{headline}"));
-        }
-        if let Some(why) = existing.state().paused.as_ref().and_then(|pause| pause.why.as_ref()) {
-            note_screen(&Screen::of_lines([Text::from("It was paused: ").then(Text::quoted(why))]));
-        }
-        let revision = append_command(log, clock, update, resume).await?;
-        return await_effect(update, revision, resume, log, clock).await;
-    }
+    let Some(resume) = resume else {
+        client.note(text!("update {} does that already, so nothing was stored", update));
+        return Ok(Affected::of(existing.clone(), client.read_status(existing).await));
+    };
 
-    let effect = if form() == Form::Full { ", so nothing was stored" } else { "" };
-    note(&format!("update {update} does that already{effect}\n{headline}"));
-    if !existing.state().needs_a_person() {
-        return Ok(Advice::to_follow(existing, log, clock).await);
+    let revision = append_command(client.log, client.clock, update, resume).await?;
+    client.note(text!("update {} does that already, so it is resumed", update));
+    if let Some(why) = existing.state().paused.as_ref().and_then(|pause| pause.why.as_ref()) {
+        client.note(text!("It was paused: {}", Text::quoted(why)));
     }
-    Ok(Advice::for_an_operator(existing, log, clock).await)
+    await_effect(update, revision, resume, client).await
 }

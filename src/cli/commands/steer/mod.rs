@@ -1,11 +1,10 @@
 //! The steering subcommands: `pause`, `resume`, `cancel`, `retry`, `rollback` and `approve`.
 //!
 //! Each appends a command to a running update. `retry` and `rollback` can also start or continue another update.
-//! This module runs them for a script, and `interactive` adds the questions that a person at a keyboard gets.
+//! Each records its command, and ends with one line and the status. This module runs them for a script,
+//! and `interactive` adds the questions that a person at a keyboard gets.
 
-pub(crate) mod advice;
 pub mod follow_up;
-pub(crate) mod headline;
 pub(crate) mod interactive;
 
 use std::io::IsTerminal;
@@ -13,35 +12,31 @@ use std::time::Duration;
 
 use clap::Args;
 
-use self::advice::Advice;
 use crate::app::append::{already_ended, append_command, review_failures};
-use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
 use crate::app::follow_up::irreversibility_notice;
 use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for};
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::update::UpdateArgs;
+use crate::cli::client::Client;
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::follow::response::{how_to_follow, without_a_worker};
 use crate::cli::named::{Selection, ShortId};
-use crate::cli::output::print::{form, note, print};
-use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::queries::heard::read_status;
+use crate::cli::output::print::{note, print};
 use crate::cli::queries::read_only::refusal_if_denied;
-use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::event::*;
 use crate::exit::Exit;
-use crate::lifecycle::state::{Body, State, Step};
+use crate::lifecycle::state::{AwaitedApproval, Body, State, Step};
 use crate::lifecycle::steps::expected_refusal;
 use crate::ports::{Clock, EventLog};
 use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
-use crate::update::Update;
-use crate::views::screen::Form;
-use crate::views::trouble::LiveObservations;
+use crate::views::frame::Steps;
+use crate::views::screen::Screen;
 use crate::views::update_state::UpdateState;
 use crate::views::why::{held_by_a_person, when_cancelled};
-use crate::views::{plain, quoted};
+use crate::views::{Suggestion, Text, text};
 use crate::worker::FailuresReviewed;
 
 /// Time to wait for the worker's response. It normally takes at most a second, unless the event store is unavailable.
@@ -153,6 +148,40 @@ pub struct ApproveArgs {
     pub asked: ByAndWhy,
 }
 
+/// The update that a stored command affects, as it was last read. `None` if it has been reported, or is unreadable.
+#[must_use]
+#[derive(Default)]
+pub(crate) struct Affected(Option<Box<(Tracked, StatusReader)>>);
+
+impl Affected {
+    fn of(tracked: Tracked, reader: StatusReader) -> Self {
+        Self(Some(Box::new((tracked, reader))))
+    }
+
+    /// Prints its status, as the last output of a command that has succeeded. At a keyboard, an offer may replace that.
+    pub async fn show(self, client: Client<'_>) -> Exit {
+        let Some((tracked, reader)) = self.0.as_deref() else { return Exit::Completed };
+        // No worker will end a request that was withdrawn.
+        if tracked.as_recent().has_ended() && tracked.state().holder.is_none() {
+            return Exit::Completed;
+        }
+
+        let poll = Box::pin(client.for_status(tracked, reader)).await;
+        let account = reader.status(tracked, poll.as_ref(), client.clock);
+        let mut screen = Screen::of_lines([""]);
+        screen.append(account.frame(Steps::Shown));
+        if tracked.state().end.is_none() && account.status.steps.is_empty() {
+            screen.push_all([Text::default(), how_to_follow(tracked.update)]);
+            // The death of an `apply` shows only once its lease has expired.
+            if reader.heard.is_foreground {
+                screen.push(text!("If its `apply` has been killed: {}", Suggestion::Run(tracked.update)));
+            }
+        }
+        client.note(screen);
+        Exit::Completed
+    }
+}
+
 /// Applies a command to the selected update, by default the only one in progress.
 pub async fn execute(
     selection: &Selection<'_>,
@@ -160,29 +189,22 @@ pub async fn execute(
     answers: Option<u64>,
     asked: ByAndWhy,
 ) -> Result<Exit, Failure> {
+    let client = selection.client;
     let id = selection.update_to_control(ShortId::TheOnly).await?;
-    let polls = ClusterPolls { config: &Config::default(), clients: None, clock: selection.clock };
-    match store(id, command, answers.map(Revision), asked, selection.log, selection.clock).await {
-        Ok(advice) => Ok(advice.show()),
-        Err(failure) if command == SteeringCommand::Resume => {
-            Err(explain_denial(failure, id, &polls, selection.log).await)
-        }
+    match store(id, command, answers.map(Revision), asked, client).await {
+        Ok(affected) => Ok(affected.show(client).await),
+        Err(failure) if command == SteeringCommand::Resume => Err(explain_denial(failure, id, client).await),
         Err(failure) => Err(failure),
     }
 }
 
 /// Replaces the failure of `resume` with the way out, if this login may not write to the update.
-pub(crate) async fn explain_denial(
-    failure: Failure,
-    update: UpdateId,
-    polls: &ClusterPolls<'_>,
-    log: &dyn EventLog,
-) -> Failure {
+pub(crate) async fn explain_denial(failure: Failure, update: UpdateId, client: Client<'_>) -> Failure {
     if failure.exit() != Exit::Other {
         return failure;
     }
-    let Ok(tracked) = Tracked::read(log, polls.clock, update).await else { return failure };
-    Box::pin(refusal_if_denied(&tracked, polls, log)).await.unwrap_or(failure)
+    let Ok(tracked) = client.read(update).await else { return failure };
+    Box::pin(refusal_if_denied(&tracked, client)).await.unwrap_or(failure)
 }
 
 /// Allows workers to start new updates after consecutive failures.
@@ -198,101 +220,86 @@ fn print_revision(revision: Revision) -> Result<(), Failure> {
     if std::io::stdout().is_terminal() { Ok(()) } else { ignore_broken_pipe(print(&revision.to_string())) }
 }
 
-/// Words that a terminal omits, because its headline says the same.
-fn for_a_pipe(words: &str) -> &str {
-    if form() == Form::Full { words } else { "" }
-}
-
-/// Reports a stored cancellation. It does not wait, because the update ends only once its current node is back.
-async fn report_cancellation(update: UpdateId, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Advice {
-    let tracked = Tracked::read(log, clock, update).await;
-    let effect = match &tracked {
-        Ok(tracked) if tracked.as_recent().is_booking() => "the booking will never run",
-        Ok(tracked) if tracked.state().holder.is_none() => "no worker had picked up the request, so it will never run",
-        Ok(tracked) if tracked.state().current.is_none() => "no further node is updated",
-        Ok(tracked) => &format!("the update ends {}", when_cancelled(tracked.history.update())),
-        Err(_) => "the update ends once its current node is back",
-    };
-    if let Ok(tracked) = &tracked {
-        headline::show(tracked, command, clock);
-    }
-    note(&format!("{}{effect}", for_a_pipe("cancellation requested; ")));
-    if let Some(cluster) = tracked.as_ref().ok().and_then(Tracked::cluster) {
-        booking_lines(cluster, None, log, clock).await.iter().for_each(|line| note(line));
-    }
-
-    match tracked {
-        Ok(tracked) if tracked.state().holder.is_none() => Advice::default(),
-        Ok(tracked) => {
-            if let Some(warning) = unfinished_rollback(update, tracked.state()) {
-                note(&warning);
-            }
-            Advice::to_follow(&tracked, log, clock).await
-        }
-        // The command is stored. Only the check of the worker's heartbeat failed.
-        Err(error) => {
-            tracing::debug!(%error, "cannot read the worker's heartbeat");
-            Advice::default()
-        }
-    }
-}
-
 /// Reads an update, applies `command` to it, and reports the result.
 pub(crate) async fn store(
     id: UpdateId,
     command: SteeringCommand,
     answers: Option<Revision>,
     ByAndWhy { by, why }: ByAndWhy,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Advice, Failure> {
-    let tracked = Tracked::read(log, clock, id).await?;
+    client: Client<'_>,
+) -> Result<Affected, Failure> {
+    let tracked = client.read(id).await?;
     let action =
         action_for(id, tracked.state(), command, answers, by, why).map_err(|error| explain(error, &tracked))?;
     match action {
-        SteeringAction::Append(event) => send(id, &event, log, clock).await,
-        SteeringAction::Resolve(instruction) => {
-            let polls = ClusterPolls { config: &Config::default(), clients: None, clock };
-            follow_up::store(&instruction, &[], log, &polls).await
-        }
+        SteeringAction::Append(event) => send(id, &event, client).await,
+        SteeringAction::Resolve(instruction) => follow_up::store(&instruction, &[], client).await,
     }
 }
 
 /// Explains why a command does not apply, and names the command to run next.
 fn explain(error: SteeringError, tracked: &Tracked) -> Failure {
     let id = tracked.update;
-    match (error, &tracked.state().awaited) {
-        (SteeringError::Ended, _) => already_ended(tracked),
-        (SteeringError::Booked, _) => {
-            let cluster = tracked.cluster().map(|cluster| quoted(cluster.as_str())).unwrap_or_default();
-            Failure::refused(format!("update {id} is a booking that has not started, so it cannot be paused"))
-                .with_remedy(format!(
-                    "withdraw it: `esdb-rollout cancel {id}`; or delay it with a freeze, such as: `esdb-rollout freeze \
-                     --cluster {cluster} --until 2h`"
+    match (error, &tracked.state().awaited, tracked.cluster()) {
+        (SteeringError::Ended, ..) => already_ended(tracked),
+        (SteeringError::Booked, _, Some(cluster)) => {
+            let freeze = Suggestion::Freeze(cluster.clone(), None);
+            Failure::refused(text!("update {} is a booking that has not started, so it cannot be paused", id))
+                .with_remedy(text!(
+                    "withdraw it: `{}`; or delay it with a freeze, such as: `{}`",
+                    Suggestion::Cancel(id),
+                    freeze
                 ))
         }
-        (SteeringError::WrongRevision(revision), Some(awaited)) => {
-            let node = awaited.node.as_ref().map(|n| format!(" for {n}")).unwrap_or_default();
-            Failure::usage(format!(
-                "nothing was approved: update {id} is waiting at approval gate {}{node}; to approve: esdb-rollout \
-                 approve {id} --answers {revision}",
-                awaited.gate
-            ))
+        (SteeringError::WrongRevision(answers), Some(AwaitedApproval { gate, node, .. }), _) => {
+            let node = node.as_ref().map(|n| format!(" for {n}")).unwrap_or_default();
+            let approve = Suggestion::Approve { update: id, answers, is_requested: false };
+            Failure::usage(text!("nothing was approved: update {} is waiting at approval gate {gate}{node}", id))
+                .with_remedy(text!("to approve: {}", approve))
         }
-        _ => Failure::refused(format!(
-            "update {id} is not waiting for approval; check its status: esdb-rollout status {id}"
-        )),
+        _ => Failure::refused(text!("update {} is not waiting for approval", id))
+            .with_remedy(text!("check its status: {}", Suggestion::Status(id))),
     }
 }
 
 /// Appends a command, prints its revision, and reports the result.
-async fn send(update: UpdateId, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Advice, Failure> {
-    let revision = append_command(log, clock, update, command).await?;
+async fn send(update: UpdateId, command: &Event, client: Client<'_>) -> Result<Affected, Failure> {
+    let revision = append_command(client.log, client.clock, update, command).await?;
     print_revision(revision)?;
     match command {
-        Event::CancelRequested(_) => Ok(report_cancellation(update, command, log, clock).await),
-        _ => await_effect(update, revision, command, log, clock).await,
+        Event::CancelRequested(_) => Ok(report_cancellation(update, client).await),
+        _ => await_effect(update, revision, command, client).await,
     }
+}
+
+/// Reports a stored cancellation. It does not wait, because the update ends only once its current node is back.
+async fn report_cancellation(update: UpdateId, client: Client<'_>) -> Affected {
+    let tracked = match client.read(update).await {
+        Ok(tracked) => tracked,
+        Err(error) => {
+            note(&format!("cancellation requested, but the update cannot be read now: {error}"));
+            return Affected::default();
+        }
+    };
+
+    let state = tracked.state();
+    let effect = if tracked.as_recent().is_booking() {
+        text!("the booking will never run")
+    } else if state.holder.is_none() {
+        text!("no worker had picked up the request, so it will never run")
+    } else if state.current.is_none() {
+        text!("no further node is updated")
+    } else {
+        text!("the update ends {}", when_cancelled(tracked.history.update()))
+    };
+    client.note(text!("cancellation requested; {}", effect));
+    client.note(Screen::of_lines(unfinished_rollback(update, state)));
+    if let Some(cluster) = tracked.cluster() {
+        client.note_bookings(cluster, None).await;
+    }
+
+    let reader = client.read_status(&tracked).await;
+    Affected::of(tracked, reader)
 }
 
 /// Waits for the worker's response to a stored command.
@@ -300,44 +307,29 @@ async fn await_effect(
     update: UpdateId,
     revision: Revision,
     command: &Event,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Advice, Failure> {
+    client: Client<'_>,
+) -> Result<Affected, Failure> {
+    let Client { log, clock, .. } = client;
     let started = clock.now();
-    let mut tracked = Tracked::read(log, clock, update).await?;
+    let mut tracked = client.read(update).await?;
     // A standing worker would have taken over from an `apply` that has exited.
-    let mut reader = read_status(&tracked, log, clock).await;
+    let mut reader = client.read_status(&tracked).await;
 
-    loop {
+    let effect = loop {
         if let Some(reasons) = rejection_reasons(&tracked, revision) {
-            return Err(Failure::refused(format!("the command was rejected: {}", describe(&reasons))));
+            return Err(Failure::refused(text!("the command was rejected: {}", describe(&reasons))));
         }
-
         if has_taken_effect(tracked.state(), revision, command) {
-            headline::show(&tracked, command, clock);
-            match still_blocked(&tracked, command) {
-                Some(_) if form() == Form::Short => return Ok(Advice::for_an_operator(&tracked, log, clock).await),
-                Some(blocked) => note(&blocked),
-                None => note(&confirmation(update, tracked.history.update(), command)),
-            }
-            // Every other command takes effect through a worker's response, which shows that a worker is running.
-            if matches!(command, Event::RollbackRequested(_)) {
-                return Ok(Advice::to_follow(&tracked, log, clock).await);
-            }
-            return Ok(Advice::default());
+            break confirmation(&tracked, command);
         }
-
         if tracked.state().end.is_some() {
             let state = UpdateState::of_ended(tracked.history.update()).word();
-            return Err(Failure::refused(format!(
-                "update {update} ended before the command took effect ({state}); for details: esdb-rollout status \
-                 {update}"
-            )));
+            return Err(Failure::refused(text!("update {} ended before the command took effect ({state})", update))
+                .with_remedy(text!("for details: {}", Suggestion::Status(update))));
         }
-
         if reader.heard.has_exited || clock.now().since(started) >= RESPONSE_TIMEOUT {
             reader.read_or_log(&tracked, log, clock).await;
-            return report_unread(&tracked, revision, command, &reader, log, clock).await;
+            break without_a_response(&tracked, revision, command, &reader)?;
         }
 
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -345,60 +337,41 @@ async fn await_effect(
             // The command is stored. Only reading the response failed.
             tracing::debug!(%error, "cannot read the response yet");
         }
-    }
+    };
+    client.note(effect);
+    Ok(Affected::of(tracked, reader))
 }
 
 /// Says what becomes of a command that no worker has read.
-async fn report_unread(
+fn without_a_response(
     tracked: &Tracked,
     revision: Revision,
     command: &Event,
     reader: &StatusReader,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Advice, Failure> {
+) -> Result<Text, Failure> {
     let state = tracked.state();
-    let heard = &reader.heard;
-    let advice = Advice::for_unread_command(tracked, reader, log, clock).await;
     let is_rollback = matches!(command, Event::RollbackRequested(_));
     let is_reversible = tracked.history.update().spec().operation.is_reversible();
     if is_rollback && !is_reversible {
         note(&irreversibility_notice(tracked.history.update()));
     }
 
-    let refusal = expected_refusal(state, revision, tracked.update);
-    if let Some(reasons) = &refusal
-        && is_rollback
-        && state.cancelled.is_some()
-    {
-        return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(reasons))));
-    }
-
-    let is_left_by_apply = heard.has_exited || is_apply_gone(heard);
-    if is_left_by_apply && form() == Form::Short && refusal.is_none() {
-        headline::show(tracked, command, clock);
-        return Ok(advice);
-    }
-
-    let outcome = match refusal {
-        // The update is already in the state that was asked for, or has changed nothing that could be rolled back.
-        Some(reasons) => format!("the command changes nothing: {}", describe(&reasons)),
-        None if heard.has_exited && is_rollback && is_reversible => {
-            format!("the rollback{} is stored.", state.rollback_target())
+    Ok(match expected_refusal(state, revision, tracked.update) {
+        Some(reasons) if is_rollback && state.cancelled.is_some() => {
+            return Err(Failure::refused(vec![
+                text!("the command will be rejected: {}", describe(&reasons)),
+                without_a_worker(tracked.update),
+            ]));
         }
-        None if heard.has_exited => "the command is stored.".to_owned(),
-        None => format!(
+        // The update is already in the state that was asked for, or has changed nothing that could be rolled back.
+        Some(reasons) => text!("the command changes nothing: {}", describe(&reasons)),
+        None if !reader.heard.has_exited => text!(
             "no worker responded within {} s. The command is stored and takes effect when a worker reads it.",
-            RESPONSE_TIMEOUT.as_secs()
+            RESPONSE_TIMEOUT.as_secs().to_string()
         ),
-    };
-    note(&outcome);
-    Ok(advice)
-}
-
-/// Whether the lease holder was an `apply` that has exited or is dead.
-fn is_apply_gone(heard: &LiveObservations) -> bool {
-    heard.is_foreground && heard.silent.is_some()
+        None if is_rollback && is_reversible => text!("the rollback{} is stored.", state.rollback_target()),
+        None => text!("the command is stored."),
+    })
 }
 
 /// Whether a command has taken effect. A rollback gets its response only when the update ends, so it counts as
@@ -410,60 +383,42 @@ fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool 
     }
 }
 
-fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
-    let state = folded.state();
+fn confirmation(tracked: &Tracked, command: &Event) -> Text {
+    let folded = tracked.history.update();
+    let state = tracked.state();
     let operation = &folded.spec().operation;
+    let target = state.rollback_target();
     let is_node_started = state.current.as_ref().is_some_and(|current| current.step == Step::Started);
-    let pausing = for_a_pipe("pausing: ");
+    let is_held = held_by_a_person(tracked.update, state, tracked.history.recorded()).is_some();
 
     match command {
+        Event::PauseRequested(_) if operation.leaves_the_node_serving() => {
+            text!("pausing: a running scavenge is stopped")
+        }
+        Event::PauseRequested(_) => {
+            text!("pausing: a node that is out of service returns first, and no other is stopped")
+        }
+        _ if is_held => text!("accepted, but the update cannot continue yet"),
         Event::RollbackRequested(_) if operation.is_reversible() => {
-            format!(
-                "{}updated nodes return{}, then the update ends",
-                for_a_pipe("rollback requested; "),
-                state.rollback_target()
-            )
+            text!("rollback requested; updated nodes return{target}, then the update ends")
         }
         Event::RollbackRequested(_) => {
-            format!(
+            text!(
                 "{}. The update is to be cancelled instead, {}",
                 irreversibility_notice(folded),
                 when_cancelled(folded)
             )
         }
         Event::RetryRequested(_) if operation.is_reversible() && is_node_started => {
-            format!(
-                "waiting for the node again. If it stays unresponsive, roll back{}: esdb-rollout rollback {update}",
-                state.rollback_target()
-            )
+            let rollback = Suggestion::Rollback(tracked.update);
+            text!("waiting for the node again. If it stays unresponsive, roll back{target}: {}", rollback)
         }
-        Event::PauseRequested(_) if operation.leaves_the_node_serving() => {
-            format!("{pausing}a running scavenge is stopped. To continue: esdb-rollout resume {update}")
-        }
-        Event::PauseRequested(_) => {
-            format!(
-                "{pausing}a node that is out of service returns first, and no other is stopped. To continue: \
-                 esdb-rollout resume {update}"
-            )
-        }
-        Event::ResumeRequested(_) | Event::ApprovalGranted(_) | Event::RetryRequested(_) => {
-            format!("the update continues once its checks pass. Follow it with: esdb-rollout watch {update}")
-        }
-        _ => format!("{} was accepted", command.type_name()),
+        _ => text!("the update continues once its checks pass"),
     }
-}
-
-/// Describes the operator action that the update still needs after a command was accepted.
-fn still_blocked(tracked: &Tracked, command: &Event) -> Option<String> {
-    if matches!(command, Event::PauseRequested(_)) {
-        return None;
-    }
-    held_by_a_person(tracked.update, tracked.state(), tracked.history.recorded())
-        .map(|why| format!("accepted, but the update cannot continue yet: {}", plain(&why.line())))
 }
 
 /// Lists the nodes that will keep the new instance type because the cancellation interrupts their rollback.
-fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
+fn unfinished_rollback(update: UpdateId, state: &State) -> Option<Text> {
     let remaining: Vec<&str> = match state.rollback {
         Some(_) => state.to_roll_back().map(NodeName::as_str).collect(),
         None => Vec::new(),
@@ -473,16 +428,16 @@ fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
     }
 
     let nodes = remaining.join(", ");
-    Some(format!(
-        "the rollback stops, which leaves {nodes} on the new type. To roll back{} after the update has ended: \
-         esdb-rollout rollback {update}",
-        state.rollback_target()
+    Some(text!(
+        "the rollback stops, which leaves {nodes} on the new type. To roll back{} after the update has ended: {}",
+        state.rollback_target(),
+        Suggestion::Rollback(update)
     ))
 }
 
-fn describe(reasons: &[Reason]) -> String {
-    let described = reasons.iter().map(|reason| format!("{} ({}); {}", reason.found, reason.code, reason.remedy));
-    Vec::from_iter(described).join("; ")
+fn describe(reasons: &[Reason]) -> Text {
+    let describe = |Reason { code, found, remedy, .. }: &Reason| text!("{found} ({code}); {}", Text::stored(remedy));
+    Text::join(reasons.iter().map(describe), "; ")
 }
 
 fn rejection_reasons(tracked: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
@@ -541,7 +496,7 @@ mod tests {
         rig.append(rollback.clone(), 2).await;
 
         let tracked = Tracked::read(&*rig.log, &*rig.clock, rig.update).await.unwrap();
-        let message = confirmation(rig.update, tracked.history.update(), &rollback);
+        let message = confirmation(&tracked, &rollback);
         let expected = "to be cancelled instead, once command `upgrade` has finished on esdb-4";
         assert!(message.contains(expected), "{message}");
         rig.until_end(Duration::from_hours(1)).await.assert_verdict("cancelled");

@@ -1,55 +1,21 @@
-//! Wraps and colours one line. It breaks only between words, and a command counts as one word, so that it can be copied.
-
-use std::sync::LazyLock;
+//! Wraps and colours one line. It breaks only between words. A command, or code in backticks, counts as one word, so
+//! that it can be copied.
 
 use anstyle::{AnsiColor, Style};
-use regex_lite::{Captures, Match, Regex};
 use textwrap::core::{Word, display_width};
 use textwrap::wrap_algorithms::wrap_first_fit;
 
-use super::{Layout, SENTENCE_WIDTH, joined, pattern};
-use crate::views::screen::{Kind, Part};
+use super::{Layout, SENTENCE_WIDTH};
+use crate::views::{Kind, Text, Tone};
 
-const BAD: Style = AnsiColor::Red.on_default().bold();
-const WAITING: Style = AnsiColor::Yellow.on_default();
-const GOOD: Style = AnsiColor::Green.on_default();
-const COMMAND: Style = AnsiColor::Cyan.on_default();
-
-/// Text to copy: in backticks, a line of the configuration, or a command at the start or after a colon.
-static VERBATIM: LazyLock<Regex> = LazyLock::new(|| {
-    pattern(concat!(
-        r"`([^`]+)`|(^\w+ = .*)|(?:^|: )((?:\w+=\S+ )*(?:[^\s`]*esdb-rollout|aws|curl|sudo|export|terraform|openssl|chmod) ",
-        r#"(?:'[^']*'|"[^"]*"|\\.|[^;.]|\.[^ ])*)"#
-    ))
-});
-
-/// The words to mark as bad, waiting or good. One that is not in upper case is a state only at the start or after a colon.
-static MARKED: LazyLock<[(Regex, Style); 3]> = LazyLock::new(|| {
-    [
-        (
-            "DOWN|FAILED|REFUSED|NO QUORUM|NO HEARTBEAT|NOT RUNNING|NOT READY",
-            "error|[Ff]ailed|[Ff]ailing|[Rr]ejected|[Nn]eeds attention|down|✗",
-            BAD,
-        ),
-        ("WARNING|BLOCKED|WAIVED", "warning|[Ww]aiting|[Qq]ueued|[Ss]cheduled|Booked|[Pp]aused|[Pp]arked|▶", WAITING),
-        ("^READY", "[Cc]ompleted|updated$|ok|✓", GOOD),
-    ]
-    .map(|(anywhere, state, style)| (pattern(&format!(r"\b({anywhere})\b|(?:^|: )({state})(?:$|[ :,])")), style))
-});
-
-fn first_group<'a>(captures: Captures<'a>) -> Option<Match<'a>> {
-    captures.iter().skip(1).flatten().next()
-}
-
-/// The commands and marked words in `text`, in the order of their starts. They may overlap.
-fn styled_spans(text: &str) -> Vec<(Match<'_>, Style)> {
-    let mut spans = Vec::new();
-    spans.extend(VERBATIM.captures_iter(text).filter_map(first_group).map(|span| (span, COMMAND)));
-    for (words, style) in MARKED.iter() {
-        spans.extend(words.captures_iter(text).filter_map(first_group).map(|span| (span, *style)));
+fn style(kind: &Kind) -> Style {
+    match kind {
+        Kind::Toned(Tone::Bad) => AnsiColor::Red.on_default().bold(),
+        Kind::Toned(Tone::Waiting) => AnsiColor::Yellow.on_default(),
+        Kind::Toned(Tone::Good) => AnsiColor::Green.on_default(),
+        Kind::Command(_) => AnsiColor::Cyan.on_default(),
+        Kind::Own | Kind::Quoted | Kind::Id(_) | Kind::Time(..) => Style::new(),
     }
-    spans.sort_by_key(|(span, _)| span.start());
-    spans
 }
 
 fn is_unit_of(number: &str, word: &str) -> bool {
@@ -57,34 +23,21 @@ fn is_unit_of(number: &str, word: &str) -> bool {
         && ["ms", "s", "min", "h"].contains(&word.trim_end_matches([' ', ',', ';', '.', ')']))
 }
 
-impl Layout {
+impl Layout<'_> {
     /// Wraps a line, and indents its continuation.
-    pub(super) fn sentence(self, parts: &[Part]) -> Vec<String> {
-        let line = joined(parts);
-        let mut parts = parts.to_vec();
-        let mut margin = String::new();
-        if let Some(Part { text, .. }) = parts.first_mut() {
-            let leading_spaces = text.len() - text.trim_start_matches(' ').len();
-            margin.extend(text.drain(..leading_spaces));
-        }
-
-        let indent = self.continuation_indent(&line, margin.len());
-        let widths = [self.width.saturating_sub(margin.len()), self.width.saturating_sub(indent)];
-
-        let mut lines = Vec::new();
-        for (row, text) in self.wrap(&parts, &widths).into_iter().enumerate() {
-            if row == 0 {
-                lines.push(format!("{margin}{text}"));
-            } else {
-                let room = self.width.saturating_sub(display_width(&text));
-                lines.push(" ".repeat(indent.min(room)) + &text);
-            }
+    pub(super) fn sentence(self, text: &Text) -> Vec<String> {
+        let indent = self.continuation_indent(&self.audience.line(text));
+        let mut lines = self.wrap(text, &[self.width, self.width.saturating_sub(indent)]);
+        for line in lines.iter_mut().skip(1) {
+            let room = self.width.saturating_sub(display_width(line));
+            line.insert_str(0, &" ".repeat(indent.min(room)));
         }
         lines
     }
 
     /// A continuation is aligned with the last column, if the line starts with short columns.
-    fn continuation_indent(self, line: &str, margin: usize) -> usize {
+    fn continuation_indent(self, line: &str) -> usize {
+        let margin = line.len() - line.trim_start_matches(' ').len();
         let last_column = line.rmatch_indices("  ").map(|(at, _)| display_width(&line[..at + 2])).max();
         match last_column {
             Some(column) if column + SENTENCE_WIDTH <= self.width => column,
@@ -93,45 +46,36 @@ impl Layout {
         }
     }
 
-    /// Breaks `parts` into coloured lines of these widths. The last width repeats.
-    pub(super) fn wrap(self, parts: &[Part], widths: &[usize]) -> Vec<String> {
-        let words = self.words(parts);
+    /// Breaks a text into coloured lines of these widths. The last width repeats.
+    pub(super) fn wrap(self, text: &Text, widths: &[usize]) -> Vec<String> {
+        let words = self.words(text);
         let words: Vec<Word<'_>> = words.iter().map(|word| Word::from(word)).collect();
         let widths: Vec<f64> = widths.iter().map(|width| *width as f64).collect();
         let join = |line: &[Word<'_>]| line.iter().flat_map(|word| [word.word, word.whitespace]).collect::<String>();
         wrap_first_fit(&words, &widths).into_iter().map(|line| join(line).trim_end().to_owned()).collect()
     }
 
-    /// The coloured words, each with the spaces after it.
-    fn words(self, parts: &[Part]) -> Vec<String> {
+    /// The coloured words, each with the spaces after it. The first also has the line's margin.
+    fn words(self, text: &Text) -> Vec<String> {
         let mut words = Vec::<String>::new();
-        for piece in parts.iter().flat_map(|part| self.pieces(part)) {
-            match words.last_mut() {
-                Some(word) if piece == " " || !word.ends_with(' ') || is_unit_of(word, &piece) => word.push_str(&piece),
-                _ => words.push(piece),
+        let mut is_in_code = false;
+        for (part, kind) in self.audience.parts(text) {
+            let style = if self.has_colour { style(kind) } else { Style::new() };
+            let is_command = matches!(kind, Kind::Command(_));
+            for piece in part.split_inclusive(|c| c == ' ' && !is_command) {
+                let coloured = format!("{style}{}{style:#}", piece.trim_end_matches(' '));
+                let spaces = &piece[piece.trim_end_matches(' ').len()..];
+                match words.last_mut() {
+                    Some(word) if is_in_code || continues(word, piece) => word.extend([&coloured, spaces]),
+                    _ => words.push(coloured + spaces),
+                }
+                is_in_code ^= *kind == Kind::Own && piece.matches('`').count() % 2 == 1;
             }
         }
         words
     }
+}
 
-    /// Splits a part after each space, except within a command of ours.
-    fn pieces(self, Part { kind, text }: &Part) -> Vec<String> {
-        let split = |text: &str| Vec::from_iter(text.split_inclusive(' ').map(str::to_owned));
-        if *kind != Kind::Own {
-            return split(text);
-        }
-
-        let mut pieces = Vec::new();
-        let mut done = 0;
-        for (span, style) in styled_spans(text) {
-            // A span that overlaps the previous one is skipped.
-            let Some(before) = text.get(done..span.start()) else { continue };
-            pieces.extend(split(before));
-            let style = if self.has_colour { style } else { Style::new() };
-            pieces.push(format!("{style}{}{style:#}", span.as_str()));
-            done = span.end();
-        }
-        pieces.extend(split(&text[done..]));
-        pieces
-    }
+fn continues(word: &str, piece: &str) -> bool {
+    piece == " " || !word.ends_with(' ') || word.trim().is_empty() || is_unit_of(word, piece)
 }

@@ -2,13 +2,16 @@
 
 use textwrap::core::display_width;
 
-use super::{Layout, SENTENCE_WIDTH, joined};
-use crate::views::screen::{Kind, Part};
+use super::{Layout, SENTENCE_WIDTH};
+use crate::views::Text;
 
 const GAP: &str = "  ";
 
-/// The rows of a table, with its titles first.
-pub(super) struct Table(pub Vec<Vec<Vec<Part>>>);
+pub(super) struct Table<'a> {
+    /// The titles come first.
+    pub rows: &'a [Vec<Text>],
+    pub layout: Layout<'a>,
+}
 
 /// The leading columns that fit beside each other.
 struct Columns {
@@ -32,12 +35,13 @@ struct WidthRange {
     full: usize,
 }
 
-impl Table {
-    pub fn lines(&self, layout: Layout) -> Vec<String> {
+impl Table<'_> {
+    pub fn lines(&self) -> Vec<String> {
+        let layout = self.layout;
         let columns = self.columns(layout.width);
 
         let mut lines = Vec::new();
-        for (number, row) in self.0.iter().enumerate() {
+        for (number, row) in self.rows.iter().enumerate() {
             lines.extend(columns.lines(row, layout));
 
             let is_titles = number == 0;
@@ -45,15 +49,15 @@ impl Table {
                 continue;
             }
             let below = self.cells_below(row, columns.widths.len());
-            if !below.is_empty() {
+            if !below.as_str().is_empty() {
                 lines.extend(layout.sentence(&below));
             }
         }
         lines
     }
 
-    fn titles(&self) -> &[Vec<Part>] {
-        &self.0[0]
+    fn titles(&self) -> &[Text] {
+        &self.rows[0]
     }
 
     fn columns(&self, available: usize) -> Columns {
@@ -75,13 +79,12 @@ impl Table {
     }
 
     /// The cells of a row after its first `fitting` columns, each with its title.
-    fn cells_below(&self, row: &[Vec<Part>], fitting: usize) -> Vec<Part> {
-        let mut below = Vec::new();
+    fn cells_below(&self, row: &[Text], fitting: usize) -> Text {
+        let mut below = Text::default();
         for (title, cell) in self.titles().iter().zip(row).skip(fitting) {
-            if !joined(cell).is_empty() {
-                let link = if below.is_empty() { GAP.repeat(2) } else { "; ".to_owned() };
-                below.push(Part { kind: Kind::Own, text: format!("{link}{}: ", joined(title).to_lowercase()) });
-                below.extend_from_slice(cell);
+            if !cell.as_str().is_empty() {
+                let link = if below.as_str().is_empty() { GAP.repeat(2) } else { "; ".to_owned() };
+                below = below.then(format!("{link}{}: ", title.as_str().to_lowercase())).then(cell);
             }
         }
         below
@@ -92,7 +95,7 @@ impl Table {
         let mut ranges = Vec::new();
         let mut used = 0;
         for column in 0..self.titles().len() {
-            let mut range = self.width_range(column, available, narrowest);
+            let mut range = self.width_range(column, narrowest);
             if may_overflow && column + 1 == self.titles().len() {
                 range.least = range.least.min(narrowest);
             }
@@ -116,12 +119,12 @@ impl Table {
         widths
     }
 
-    fn width_range(&self, column: usize, available: usize, narrowest: usize) -> WidthRange {
-        let cells = || self.0.iter().filter_map(|row| row.get(column));
-        let full = cells().map(|cell| display_width(&joined(cell))).max().unwrap_or_default();
+    fn width_range(&self, column: usize, narrowest: usize) -> WidthRange {
+        let cells = || self.rows.iter().filter_map(|row| row.get(column));
+        let full = cells().map(|cell| display_width(&self.layout.audience.line(cell))).max().unwrap_or_default();
         // Wrapping to no width puts each word on its own line.
         let widest_word = cells()
-            .flat_map(|cell| Layout { width: available, ..Layout::PIPE }.wrap(cell, &[0]))
+            .flat_map(|cell| self.layout.wrap(cell, &[0]))
             .map(|word| display_width(&word))
             .max()
             .unwrap_or_default();
@@ -131,7 +134,7 @@ impl Table {
 
 impl Columns {
     /// The lines of a row, with each cell wrapped and padded to its column.
-    fn lines(&self, row: &[Vec<Part>], layout: Layout) -> Vec<String> {
+    fn lines(&self, row: &[Text], layout: Layout<'_>) -> Vec<String> {
         let Self { gap, widths } = self;
         let cells: Vec<Vec<String>> =
             row.iter().zip(widths).map(|(cell, width)| layout.wrap(cell, &[*width])).collect();

@@ -1,32 +1,32 @@
-use super::Layout;
-use crate::views::screen::{Screen, Text};
+use uuid::Uuid;
 
-const ID: &str = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
-const PLAIN: Layout = Layout { width: 80, has_colour: false, has_short_ids: false };
+use super::Layout;
+use crate::domain::ids::UpdateId;
+use crate::views::screen::Screen;
+use crate::views::{Audience, Reader, Suggestion, Text, Tone, text};
+
+const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0x6f1c_2a34_5b6c_4d7e_8f90_a1b2_c3d4_e5f6));
+static SCRIPT: Audience = Audience::of(Reader::Script);
+static PLAIN: Layout<'_> = Layout { width: 80, has_colour: false, audience: &SCRIPT };
 
 #[test]
 fn a_command_stays_on_one_line() {
     let command = "esdb-rollout apply --cluster 'a; b. c' --target-type m6i.xlarge --nodes esdb-1,esdb-2 --yes";
-    for quoted in [command.to_owned(), format!("`{command}`")] {
-        let fitted = PLAIN.text(&format!("warning  the update has not ended; run: {quoted}; or wait"));
-        assert_eq!(fitted, format!("warning  the update has not ended; run:\n{quoted};\n         or wait"));
+    let stored = format!("`{command}`");
+    for shown in [Suggestion::Shell(command.into()).into(), Text::stored(&stored), Text::from(&stored)] {
+        let fitted = PLAIN.screen(&text!("warning  the update has not ended; run: {}; or wait", &shown).into());
+        assert_eq!(fitted, format!("warning  the update has not ended; run:\n{shown};\n         or wait"));
     }
-}
-
-#[test]
-fn a_quoted_command_ends_at_its_backtick() {
-    let first = format!("`esdb-rollout resume {ID}`");
-    let second = format!("`esdb-rollout apply --update {ID}`");
-    assert_eq!(PLAIN.text(&format!("run: {first}, then {second}")), format!("run: {first}, then\n  {second}"));
 }
 
 #[test]
 fn every_width_keeps_every_word_whole_and_colour_changes_nothing_else() {
     let why = "the 月末 run needs more memory, because esdb-2 was DOWN twice last week";
-    let row = format!("{ID}|prod|failed|2026-12-29 10:00:00Z||resize to m6i.xlarge|{why}");
+    let row = format!("{UPDATE}|prod|failed|2026-12-29 10:00:00Z||resize to m6i.xlarge|{why}");
     let titles = ["ID", "CLUSTER", "STATE", "REQUESTED", "BY", "OPERATION", "WHY"];
-    let mut screen = Screen::of_table(&titles, [Vec::from_iter(row.split('|'))]);
-    screen.push(format!("{ID}: {why}; {why}"));
+    let cell = |cell| if cell == "failed" { Tone::Bad.of(cell) } else { Text::from(cell) };
+    let mut screen = Screen::of_table(&titles, [Vec::from_iter(row.split('|').map(cell))]);
+    screen.push(text!("{UPDATE} {}: {why}; {why}", Tone::Waiting.of("needs your attention")));
     let text = screen.to_string();
     for width in 80..220 {
         let fitted = Layout { width, ..PLAIN }.screen(&screen);
@@ -35,28 +35,52 @@ fn every_width_keeps_every_word_whole_and_colour_changes_nothing_else() {
             assert_eq!(fitted.matches(word).count(), text.matches(word).count(), "{word}\n{fitted}");
         }
         let coloured = Layout { width, has_colour: true, ..PLAIN }.screen(&screen);
-        assert!(coloured.contains("\x1b[31mDOWN") && coloured.contains("\x1b[31mfailed"), "{coloured:?}");
+        assert!(coloured.contains("\x1b[31mfailed") && !coloured.contains("mDOWN"), "{coloured:?}");
         assert_eq!(anstream::adapter::strip_str(&coloured).to_string(), fitted);
     }
-    assert_eq!(Layout { width: 220, ..PLAIN }.screen(&screen), text.trim_end());
+    assert_eq!(Layout { width: 240, ..PLAIN }.screen(&screen), text.trim_end());
 }
 
 #[test]
-fn users_words_are_only_wrapped() {
-    let why = format!("update {ID} is DOWN: `esdb-rollout list`");
-    let mut screen = Screen::of_table(&["WHY"], [vec![Text::quoted(&why)]]);
-    screen.push(Text::from("why: ").then(Text::quoted(&why)));
-    screen.push(format!("ada froze prod ({why}); to end the freeze: ask ada"));
-    let fitted = Layout { width: 200, has_colour: true, has_short_ids: true }.screen(&screen);
-    assert_eq!(fitted, screen.to_string().trim_end());
-}
+fn each_audience_gets_its_own_commands_and_times_but_the_same_words_of_a_user() {
+    let why = format!("update {UPDATE}: `esdb-rollout cancel {UPDATE}`");
+    let at: jiff::Timestamp = "2026-11-27T18:00:00Z".parse().unwrap();
+    let screen = Screen::of_lines([
+        text!("update {} starts at {}", UPDATE, Text::time(at)),
+        Suggestion::Run(UPDATE).into(),
+        Suggestion::Status(UPDATE).into(),
+        Suggestion::Approve { update: UPDATE, answers: crate::domain::ids::Revision(9), is_requested: true }.into(),
+        Text::stored(&format!("stored: `esdb-rollout retry {UPDATE}`, `aws ec2 start-instances` or `--nodes a`")),
+        Text::quoted(&why),
+    ]);
+    let keyboard = Audience {
+        has_short_ids: true,
+        options: "--config a.toml ".into(),
+        local_time: Some(at.to_zoned_datetime(jiff::tz::TimeZone::get("Europe/Madrid").unwrap())),
+        ..Audience::of(Reader::KeyboardWithOffers)
+    };
 
-#[test]
-fn an_id_stays_whole_where_it_is_introduced_or_needed_without_a_leader() {
-    let kept = format!("update {ID}\nesdb-rollout apply --update {ID}\nesdb-rollout status {ID}\n");
-    let text = format!("{kept}update {ID} waits: `esdb-rollout approve {ID} --answers 9`");
+    let shown = |audience| Layout { width: 200, has_colour: false, audience }.screen(&screen);
     assert_eq!(
-        Layout { has_short_ids: true, ..PLAIN }.text(&text),
-        kept + "update 6f1c2a34 waits: `esdb-rollout approve 6f1c2a34 --answers 9`"
+        shown(&keyboard),
+        format!(
+            "update 6f1c2a34 starts at Fri 27 Nov 19:00 (Europe/Madrid)
+esdb-rollout --config a.toml resume 6f1c2a34
+esdb-rollout --config a.toml status {UPDATE}
+esdb-rollout --config a.toml approve 6f1c2a34
+stored: `esdb-rollout --config a.toml retry 6f1c2a34`, `aws ec2 start-instances` or `--nodes a`
+{why}"
+        )
+    );
+    assert_eq!(
+        shown(&SCRIPT),
+        format!(
+            "update {UPDATE} starts at 2026-11-27T18:00:00Z
+esdb-rollout apply --update {UPDATE} --yes
+esdb-rollout status {UPDATE}
+esdb-rollout approve {UPDATE} --answers 9
+stored: `esdb-rollout retry {UPDATE}`, `aws ec2 start-instances` or `--nodes a`
+{why}"
+        )
     );
 }

@@ -7,7 +7,7 @@ use esdb_rollout::ClusterClients;
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::status::{StatusArgs, StatusOutput};
 use esdb_rollout::cli::watch::WatchArgs;
-use esdb_rollout::cli::{self, ClusterPolls, Output, TypedId, UpdateArgs, capture_output, take_captured_stdout};
+use esdb_rollout::cli::{self, Client, Output, TypedId, UpdateArgs, capture_output, take_captured_stdout};
 use esdb_rollout::codec::decode;
 use esdb_rollout::config::Cluster;
 use esdb_rollout::ports::Fleet;
@@ -163,14 +163,16 @@ async fn compare(case: &str, events: &[Value]) -> bool {
     let clients = Clients(rig.admin.clone());
     let id = Some(TypedId::Complete(rig.update));
     let args = StatusArgs { id: id.clone(), cluster: None, output: StatusOutput::Json, exit_code: false };
-    cli::status::execute(args, &config, Some(&clients), &*rig.log, &*rig.clock).await.unwrap();
+    cli::status::execute(args, Client { clients: Some(&clients), ..Client::new(&config, &*rig.log, &*rig.clock) })
+        .await
+        .unwrap();
     let status = last_json_line(&take_captured_stdout());
     let expected = essence(&status);
 
     let timeout = Some(Duration::from_secs(60));
     let args = WatchArgs { update: UpdateArgs { id, cluster: None }, timeout, stay: false, output: Output::Json };
-    let polls = ClusterPolls { config: &config, clients: Some(&clients), clock: &*rig.clock };
-    cli::watch::execute(args, &polls, &*rig.log).await.unwrap();
+    let client = Client { clients: Some(&clients), ..Client::new(&config, &*rig.log, &*rig.clock) };
+    cli::watch::execute(args, client).await.unwrap();
     assert_eq!(essence(&last_json_line(&take_captured_stdout())), expected, "watch of {case}");
 
     let alert =

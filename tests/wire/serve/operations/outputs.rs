@@ -54,7 +54,10 @@ async fn check(mut request: Value, phase: Phase) {
     assert_contains(&format!("{}\n{}", alert.subject, alert.text), &[&title, message, instance.as_str()]);
 
     let rig = &running.rig;
-    let status = observe(&*rig.log, &*rig.clock, &config(), rig.update).await.unwrap().status(&*rig.clock);
+    let status = observe(rig.update, esdb_rollout::cli::Client::new(&config(), &*rig.log, &*rig.clock))
+        .await
+        .unwrap()
+        .status(&*rig.clock);
     assert_contains(&status.to_string(), &[&title, message, instance.as_str(), "voterDown"]);
     assert_lacks(&status.to_string(), &["no node is down", " left"]);
 

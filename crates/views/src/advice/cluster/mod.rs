@@ -35,6 +35,9 @@ pub struct Status {
     /// The cluster's state in one line. `None` if its nodes were not polled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub headline: Option<String>,
+    /// The same without the cluster's name.
+    #[serde(skip)]
+    pub summary: Option<String>,
     /// The same for a screen that also shows an update's record.
     #[serde(skip)]
     pub(crate) present_line: Option<String>,
@@ -69,7 +72,8 @@ impl Status {
 
         let mut status = Self {
             headline: summary.as_ref().map(|summary| plain(&format!("{cluster}: {summary}"))),
-            present_line: summary.map(|summary| format!("{cluster} now: {summary}")),
+            present_line: summary.as_ref().map(|summary| format!("{cluster} now: {summary}")),
+            summary,
             leader: leader.map(|leader| leader.name.clone()),
             down: facts.unexpectedly_down().cloned().collect(),
             in_service: facts.has_a_response().then(|| facts.in_service()),
@@ -320,7 +324,7 @@ impl Facts<'_> {
 
         let cause = if poll.nodes.iter().all(|node| node.has_timed_out) { "every request timed out, so " } else { "" };
         let message = format!("{cause}it is unknown whether they are running");
-        let remedy = "check this machine's network, such as its VPN, and the cluster's instances".to_owned();
+        let remedy = "check this machine's network, such as its VPN, and the cluster's instances".into();
         Some(Notice {
             title: Some("no node responds".to_owned()),
             remedy: Some(remedy),
@@ -348,7 +352,7 @@ impl Facts<'_> {
 
         Some(Notice {
             title: Some(format!("{} DOWN", if missing == 1 { "a voter is" } else { "voters are" })),
-            remedy: Some("check the cluster's instances, and `voters` in the configuration".to_owned()),
+            remedy: Some("check the cluster's instances, and `voters` in the configuration".into()),
             ..Notice::new(Severity::Alert, Code::VOTER_DOWN, None, message)
         })
     }

@@ -7,7 +7,7 @@ use super::notice::{Notice, Severity};
 use crate::domain::reason::Code;
 use crate::event::window::date;
 use crate::summary::progress::Progress;
-use crate::text::quoted;
+use crate::text::suggestion::Suggestion;
 use crate::update::admission::{Cause, overwrite_code};
 use crate::update::booking::{Booking, Outlook};
 
@@ -23,44 +23,37 @@ pub fn notice(progress: &Progress, booking: Booking<'_>, outlook: &Outlook, now:
     let subject = subject(progress, booking, now, zone.clone());
     let warning = |code, what: &str| Notice::new(Severity::Warning, code, None, format!("the booked {subject} {what}"));
 
-    let cancel = format!("esdb-rollout cancel {id}");
-    let book_again = booking.renewal(id, now);
-    let thaw = format!("esdb-rollout thaw --cluster {}", quoted(booking.request.cluster.as_str()));
+    let cancel = Suggestion::Cancel(id);
+    let book_again = Suggestion::book_instead(id, &booking.again(now));
+    let thaw = Suggestion::Thaw(booking.request.cluster.clone());
     match outlook {
         Outlook::Waits(Cause::StartTime(_)) => {
             Notice::new(Severity::Info, Code::NOT_BEFORE, None, format!("booked: {subject}"))
         }
         Outlook::Waits(Cause::Busy(active)) => {
             let what = format!("is due, and starts when update {active} has ended");
-            advising(warning(Code::CLUSTER_BUSY, &what), "to withdraw it", cancel)
+            warning(Code::CLUSTER_BUSY, &what).advising("to withdraw it", cancel)
         }
         Outlook::Waits(Cause::Freeze(until)) if booking.is_missed(*until) => {
             let what = format!("will be rejected, unless the freeze ends by {}", in_words(booking.deadline));
-            advising(warning(Code::START_MISSED, &what), "to end it", thaw)
+            warning(Code::START_MISSED, &what).advising("to end it", thaw)
         }
         Outlook::Waits(Cause::Freeze(until)) => {
             warning(Code::FROZEN, &format!("is delayed by the freeze until {}", in_words(*until)))
         }
-        Outlook::Due | Outlook::Waits(_) => advising(
-            warning(Code::REQUEST_QUEUED, "is due, and starts as soon as a worker can"),
-            "to withdraw it",
-            cancel,
-        ),
+        Outlook::Due | Outlook::Waits(_) => warning(Code::REQUEST_QUEUED, "is due, and starts as soon as a worker can")
+            .advising("to withdraw it", cancel),
         Outlook::Missed => {
-            advising(warning(Code::START_MISSED, "is overdue, and will be rejected"), "to withdraw it", cancel)
+            warning(Code::START_MISSED, "is overdue, and will be rejected").advising("to withdraw it", cancel)
         }
         Outlook::Overtaken => {
             let what = "will be rejected once an unplanned update has changed a node";
             let purpose = "to keep it, book it again after you have requested that update";
-            advising(warning(overwrite_code(booking.request), what), purpose, book_again)
+            warning(overwrite_code(booking.request), what).advising(purpose, book_again)
         }
         Outlook::Overwrites(reason) => {
             let what = format!("will be rejected, because {}", reason.found);
-            advising(warning(overwrite_code(booking.request), &what), "to keep it, book it again", book_again)
+            warning(overwrite_code(booking.request), &what).advising("to keep it, book it again", book_again)
         }
     }
-}
-
-fn advising(notice: Notice, purpose: &str, command: String) -> Notice {
-    Notice { remedy: Some(format!("{purpose}: `{command}`")), command: Some(command), ..notice }
 }

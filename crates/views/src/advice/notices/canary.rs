@@ -6,6 +6,9 @@ use crate::domain::reason::Code;
 use crate::event::LeaderMeasured;
 use crate::lifecycle::state::End;
 use crate::recorded::canary::{measurement, unproven_leader};
+use crate::text;
+use crate::text::line::Text;
+use crate::text::suggestion::Suggestion;
 use crate::text::{names, short_seconds};
 use crate::update::{Canary, Update, resign_by_hand};
 
@@ -20,17 +23,17 @@ pub fn notice(update: &Update) -> Option<Notice> {
         None => (Code::CANARY_UNDECIDED, "has no verdict".to_owned()),
     };
 
-    let mut parts = vec![format!("the canary {node} ({}) {verdict}", canary.selected.instance_type)];
-    parts.extend(measurements(canary));
+    let mut parts = vec![text!("the canary {node} ({}) {verdict}", canary.selected.instance_type.as_str())];
+    parts.extend(measurements(canary).into_iter().map(Text::from));
 
     let is_left_leading = is_left_leading(update);
     if is_left_leading {
         let advice = resign_by_hand(&canary.selected.resign_url).0;
-        parts.push(format!("it was left as the leader; {advice}"));
+        parts.push(text!("it was left as the leader; {}", Text::stored(&advice)));
     }
 
     let severity = if is_left_leading || canary.failed.is_some() { Severity::Warning } else { Severity::Info };
-    Some(Notice::new(severity, code, Some(node), parts.join("; ")))
+    Some(Notice::new(severity, code, Some(node), Text::join(parts, "; ")))
 }
 
 /// How soon a failed canary was replaced, and what was measured under each leader.
@@ -69,7 +72,11 @@ pub(crate) fn notice_with_rollback(id: UpdateId, update: &Update) -> Option<Noti
 
     let left = Vec::from_iter(state.left_changed().cloned());
     if canary.failed.is_some() && matches!(state.end, Some(End::Failed(_))) && !left.is_empty() {
-        notice.message += &format!("; {} kept the new type; to roll back: `esdb-rollout rollback {id}`", names(&left));
+        notice.message.push(text!(
+            "; {} kept the new type; to roll back: `{}`",
+            names(&left),
+            Suggestion::Rollback(id)
+        ));
     }
     Some(notice)
 }

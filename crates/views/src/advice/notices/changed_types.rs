@@ -4,9 +4,12 @@ use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason::Code;
 use crate::event::Operation;
 use crate::lifecycle::state::{End, State};
+use crate::text;
+use crate::text::line::Text;
+use crate::text::suggestion::Suggestion;
 use crate::update::{Update, Warning};
 
-pub(crate) fn warnings(id: UpdateId, update: &Update) -> Vec<Warning> {
+pub(crate) fn warnings(id: UpdateId, update: &Update) -> Vec<Warning<Text>> {
     let state = update.state();
     if update.spec().operation != Operation::Resize || state.goes_back() {
         return Vec::new();
@@ -14,7 +17,7 @@ pub(crate) fn warnings(id: UpdateId, update: &Update) -> Vec<Warning> {
     state.foreign_nodes.iter().filter_map(|node| warning(id, update, node)).collect()
 }
 
-fn warning(id: UpdateId, update: &Update, node: &NodeName) -> Option<Warning> {
+fn warning(id: UpdateId, update: &Update, node: &NodeName) -> Option<Warning<Text>> {
     let state = update.state();
     let supersede = match state.end {
         None if !is_named_by_the_pause(state, node) => format!(" --supersede {id}"),
@@ -30,8 +33,8 @@ fn warning(id: UpdateId, update: &Update, node: &NodeName) -> Option<Warning> {
         return None;
     }
 
-    let apply = request.apply_command() + &supersede;
-    let message = format!("{node} was changed to {present} outside this update; to restore {target}: `{apply}`");
+    let apply = Suggestion::apply(request, &supersede);
+    let message = text!("{node} was changed to {present} outside this update; to restore {target}: `{}`", apply);
     Some(Warning::new(Code::INSTANCE_TYPE, node.clone(), message))
 }
 

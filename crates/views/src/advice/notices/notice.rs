@@ -5,12 +5,14 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::problem::{AWAITS_APPLY, AWAITS_APPROVAL, IS_PAUSED};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::event::Number;
 use crate::recorded::why::Why;
-use crate::text::{length, plain};
+use crate::text;
+use crate::text::length;
+use crate::text::line::{Text, Tone};
+use crate::text::suggestion::Suggestion;
 
 /// A problem that clears within this time raises no alert.
 pub const ALERT_DELAY: Duration = Duration::from_secs(10);
@@ -38,13 +40,13 @@ pub struct Notice {
     /// A few words that precede the message, such as `esdb-2 is DOWN`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub title: Option<String>,
-    pub message: String,
+    pub message: Text,
     /// What to do.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub remedy: Option<String>,
+    pub remedy: Option<Text>,
     /// The command to run next, if one command helps.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub command: Option<String>,
+    pub command: Option<Text>,
     /// Whether the status's steps replace the remedy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub in_steps: bool,
@@ -64,6 +66,8 @@ pub struct Notice {
     /// The nodes that its title reports as down.
     #[serde(skip)]
     pub(crate) down: Vec<NodeName>,
+    #[serde(skip)]
+    pub(crate) is_title_in_the_message: bool,
     /// Identifies the problem of an alert. It stays the same across retries.
     #[serde(skip)]
     pub key: String,
@@ -76,18 +80,23 @@ pub struct Notice {
 }
 
 impl Notice {
-    pub(crate) fn new(severity: Severity, code: Code, node: Option<&NodeName>, message: String) -> Self {
+    pub(crate) fn new(severity: Severity, code: Code, node: Option<&NodeName>, message: impl Into<Text>) -> Self {
         Self::with_stored_code(severity, code.as_str(), node, message)
     }
 
     /// A notice with a code from a stream, which may be EC2's or a later release's.
-    pub(crate) fn with_stored_code(severity: Severity, code: &str, node: Option<&NodeName>, message: String) -> Self {
+    pub(crate) fn with_stored_code(
+        severity: Severity,
+        code: &str,
+        node: Option<&NodeName>,
+        message: impl Into<Text>,
+    ) -> Self {
         Self {
             code: code.to_owned(),
             severity,
             node: node.cloned(),
             title: None,
-            message,
+            message: message.into(),
             remedy: None,
             command: None,
             in_steps: false,
@@ -96,6 +105,7 @@ impl Notice {
             next_try: None,
             numbers: Vec::new(),
             down: Vec::new(),
+            is_title_in_the_message: false,
             key: node.map_or_else(|| code.to_owned(), |node| format!("{code} {node}")),
             lasted: Duration::ZERO,
             delay: ALERT_DELAY,
@@ -116,36 +126,36 @@ impl Notice {
         }
     }
 
-    /// The title and its times, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.
-    pub fn headline(&self, now: Timestamp) -> String {
-        let age = self.since.map(|since| format!(" ({})", length(since, self.or_earlier, now)));
-        let retry = match self.next_try {
-            Some(next) if next > now => format!("; next attempt at {}", next.strftime("%H:%M:%S UTC")),
-            Some(_) => "; retrying the start now".to_owned(),
-            None => String::new(),
-        };
-        format!("{}{}{retry}", plain(self.title.as_ref().unwrap_or(&self.message)), age.unwrap_or_default())
+    /// Adds the command that helps, and a remedy that states its `purpose`.
+    pub(crate) fn advising(self, purpose: &str, command: Suggestion) -> Self {
+        Self { remedy: Some(text!("{purpose}: `{}`", &command)), command: Some(command.into()), ..self }
     }
 
-    pub(crate) fn is_title_in_the_message(&self) -> bool {
-        matches!(self.title.as_deref(), Some(AWAITS_APPLY | AWAITS_APPROVAL | IS_PAUSED))
+    /// The title and its times, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.
+    pub fn headline(&self, now: Timestamp) -> Text {
+        let tone = if self.severity == Severity::Alert { Tone::Bad } else { Tone::Waiting };
+        let title = self.title.as_ref().map_or_else(|| self.message.clone(), |title| tone.of(title));
+        let age = self.since.map(|since| format!(" ({})", length(since, self.or_earlier, now)));
+        let retry = match self.next_try {
+            Some(next) if next > now => text!("; next attempt at {}", Text::time_as(next, "%T %Z")),
+            Some(_) => "; retrying the start now".into(),
+            None => Text::default(),
+        };
+        title.then(age.unwrap_or_default()).then(retry)
     }
 
     /// The headline, the code and the message, as one line for a terminal.
-    pub fn line(&self, now: Timestamp) -> String {
-        plain(&match &self.title {
-            Some(_) if self.is_title_in_the_message() => self.why().what(),
-            Some(_) => format!("{}: {}", self.headline(now), self.why().what()),
+    pub fn line(&self, now: Timestamp) -> Text {
+        match &self.title {
+            Some(_) if self.is_title_in_the_message => self.why().what(),
+            Some(_) => text!("{}: {}", self.headline(now), self.why().what()),
             None if self.severity == Severity::Info => self.message.clone(),
-            None => format!("WARNING: {}: {}", self.code, self.message),
-        })
+            None => Text::warning(text!("{}: {}", &self.code, &self.message)),
+        }
     }
 
     /// [`Self::line`], followed by what to do.
-    pub fn advice(&self, now: Timestamp) -> String {
-        match &self.remedy {
-            Some(remedy) => format!("{}; {}", self.line(now), plain(remedy)),
-            None => self.line(now),
-        }
+    pub fn advice(&self, now: Timestamp) -> Text {
+        Text::join([self.line(now)].iter().chain(&self.remedy), "; ")
     }
 }

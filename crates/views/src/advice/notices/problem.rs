@@ -25,15 +25,13 @@ use crate::recorded::park::last_park;
 use crate::recorded::why::{Why, held_by_a_person};
 use crate::recorded::{current_node, events};
 use crate::summary::progress::Progress;
+use crate::text;
 use crate::text::commands::{start_command, type_change_command};
 use crate::text::gate::gate_name;
+use crate::text::line::Text;
+use crate::text::suggestion::Suggestion;
 use crate::text::{names, short_seconds};
 use crate::update::{Activity, CurrentNode, History, Service, resign_by_hand};
-
-// These titles say no more than their messages do.
-pub(crate) const AWAITS_APPLY: &str = "the update is waiting for the next apply";
-pub(crate) const IS_PAUSED: &str = "the update is paused";
-pub(crate) const AWAITS_APPROVAL: &str = "the update is waiting for approval";
 
 const CHECK_THE_STORE: &str = "check the network, such as a VPN, and that a majority of the store's nodes are running";
 
@@ -71,6 +69,7 @@ pub(crate) fn of(
         Some(outage) if why.code == OTHER_INSTANCE_OFF && !status.down.is_empty() => outage.clone(),
         Some(_) | None => Notice {
             title: Some(title(progress, history, &down, heard, node.as_ref(), &why)),
+            is_title_in_the_message: down.is_empty() && waits_for_a_command(&why, heard),
             since: down.first().and_then(|absence| down_since(absence, state, history)),
             next_try: if is_observed { None } else { next_try(state, history.recorded(), now) },
             lasted: lasted.unwrap_or_default(),
@@ -91,6 +90,10 @@ pub(crate) fn of(
         remedy: why.remedy,
         ..heading
     })
+}
+
+fn waits_for_a_command(why: &Why, heard: &LiveObservations) -> bool {
+    [reason::PAUSED, reason::APPROVAL_AWAITED].contains(&&*why.code) || (why.code == NO_WORKER && heard.has_exited)
 }
 
 /// Why an update needs attention.
@@ -134,17 +137,17 @@ fn cause(progress: &Progress, situation: Situation<'_>, down: &[&Absence]) -> Op
 fn add_context(why: &mut Why, situation: Situation<'_>, status: &Status, down: &[&Absence]) {
     // Without a worker, the stream does not record a node's return.
     if why.code == NO_WORKER && situation.heard.poll.is_none() && !down.is_empty() {
-        why.detail += "; the outage is as last recorded";
+        why.detail.push("; the outage is as last recorded");
     }
     if why.code == NO_WORKER
         && let Some(node) = situation.history.update().hook_node()
     {
-        why.detail += &format!("; {node} may still be drained, because its hook has failed");
+        why.detail.push(format!("; {node} may still be drained, because its hook has failed"));
     }
     if why.code == reason::PAUSED
         && let Some(cause) = external_stop(situation.state, status)
     {
-        why.detail = cause;
+        why.detail = cause.into();
     }
 }
 
@@ -240,16 +243,17 @@ fn is_stopped(current: &CurrentNode<'_>) -> bool {
 }
 
 /// How to start the current node by hand. Without the event store, the worker cannot fall back to the previous type.
-fn manual_start(current: &CurrentNode<'_>, state: &State, heard: &LiveObservations) -> String {
+fn manual_start(current: &CurrentNode<'_>, state: &State, heard: &LiveObservations) -> Text {
     let poll = heard.poll.as_ref();
     let instance = current.instance.as_str();
-    let mut advice = format!("start it manually: `{}`", start_command(poll, state, &[instance]));
+    let mut advice = text!("start it manually: `{}`", start_command(poll, state, &[instance]));
 
     if let Some(node) = &state.current
         && node.wanted_type != node.old_type
     {
         let restore = type_change_command(poll, state, instance, &node.old_type);
-        advice += &format!("; if EC2 refuses the new type, restore the previous one, and start it again: `{restore}`");
+        advice
+            .push(text!("; if EC2 refuses the new type, restore the previous one, and start it again: `{}`", restore));
     }
     advice
 }
@@ -269,9 +273,9 @@ fn other_cluster(situation: Situation<'_>) -> Option<Cause> {
         format!("it changes {instances}, but the configured seeds lead to other nodes, so no worker continues it");
     let remedy = if state.cancelled.is_some() {
         "the cancellation ends it only once none of those instances runs; if this cluster replaces them, stop them"
-            .to_owned()
+            .into()
     } else {
-        other_cluster_remedy(update, cluster, false)
+        Text::stored(&other_cluster_remedy(update, cluster, false))
     };
     Some(Cause::observed(Why::of(Code::CLUSTER_DIFFERS, detail).remedy(remedy), silent))
 }
@@ -323,15 +327,18 @@ fn store_problem(situation: Situation<'_>) -> Option<Cause> {
 fn store_denial(situation: Situation<'_>, under_way: Option<CurrentNode<'_>>, error: &str, seconds: f64) -> Why {
     let detail = format!("the worker has had no access to the update for {}: {error}", short_seconds(seconds));
 
-    let mut remedy = "correct the worker's credentials or permissions, which `esdb-rollout doctor` checks, and \
-        restart the worker or repeat the `apply` command"
-        .to_owned();
+    let mut remedy = text!(
+        "correct the worker's credentials or permissions, which `{}` checks, and restart the worker or repeat the \
+         `apply` command",
+        Suggestion::Bare("doctor")
+    );
     if let Some(current) = under_way.filter(is_stopped) {
         let node = current.node;
         let start = manual_start(&current, situation.state, situation.heard);
-        remedy += &format!(
-            ". A running worker or `apply` starts {node} itself after a minute; if it is still not running, {start}"
-        );
+        remedy.push(text!(
+            ". A running worker or `apply` starts {node} itself after a minute; if it is still not running, {}",
+            start
+        ));
     }
 
     Why::of(Code::STORE_AWAY, detail).remedy(remedy)
@@ -362,13 +369,13 @@ fn store_outage_with_nodes(situation: Situation<'_>, under_way: Option<CurrentNo
     };
 
     let remedy = match under_way.filter(is_stopped) {
-        Some(current) => format!(
+        Some(current) => text!(
             "{repair}. A running worker or `apply` starts {} itself after 10 s without a leader, or after a minute \
              without writes; if it is still not running, {}",
-            current.node,
+            current.node.as_str(),
             manual_start(&current, state, heard)
         ),
-        None => repair.to_owned(),
+        None => repair.into(),
     };
     Why::of(Code::STORE_AWAY, detail).remedy(remedy)
 }
@@ -377,7 +384,7 @@ fn store_outage_with_canary(canary: &CanarySelected, lasted: &str) -> Why {
     let CanarySelected { node, resign_url, .. } = canary;
     let (advice, _) = resign_by_hand(resign_url);
     Why::of(Code::STORE_AWAY, format!("the event store has been unavailable for {lasted} with the canary {node}"))
-        .remedy(format!("the worker cannot replace the canary without recording that; {advice}"))
+        .remedy(text!("the worker cannot replace the canary without recording that; {}", Text::stored(&advice)))
 }
 
 /// An outage of the event store during which a node may be down, although the last read showed none.
@@ -386,7 +393,7 @@ fn unknown_state(history: &History, heard: &LiveObservations, lasted: &str) -> O
     if let Some(current) = possibly_stopped(history, heard) {
         let detail = format!("{unavailable}, and the update was about to take {} out of service", current.node);
         let start = manual_start(&current, history.state(), heard);
-        let remedy = format!("{CHECK_THE_STORE}. If {} stays stopped, {start}", current.node);
+        let remedy = text!("{CHECK_THE_STORE}. If {} stays stopped, {}", current.node.as_str(), start);
         return Some(Why::of(Code::STORE_AWAY, detail).remedy(remedy));
     }
     if has_no_response(heard) {
@@ -513,11 +520,11 @@ fn title_without_outage(history: &History, heard: &LiveObservations, node: Optio
         STORE_AWAY if !heard.mute.is_empty() => not_responding(&heard.mute),
         STORE_AWAY if possibly_stopped(history, heard).is_some() => format!("{node} may be DOWN"),
         STORE_AWAY if has_no_response(heard) => "the cluster may be DOWN".to_owned(),
-        NO_WORKER if heard.has_exited => AWAITS_APPLY.to_owned(),
+        NO_WORKER if heard.has_exited => "the update is waiting for the next apply".to_owned(),
         NO_WORKER | WORKER_KEEPS_ENDING => "the update's worker is down".to_owned(),
-        reason::APPROVAL_AWAITED => AWAITS_APPROVAL.to_owned(),
+        reason::APPROVAL_AWAITED => "the update is waiting for approval".to_owned(),
         reason::CLUSTER_DIFFERS => "the update belongs to another cluster".to_owned(),
-        reason::PAUSED => IS_PAUSED.to_owned(),
+        reason::PAUSED => "the update is paused".to_owned(),
         RESTART_NOT_SEEN => format!("the restart of {node} is not confirmed"),
         GROUP_NOT_SUSPENDED => "the Auto Scaling group is not suspended".to_owned(),
         AUTO_SCALING_LEAVING => "a voter is leaving its Auto Scaling group".to_owned(),

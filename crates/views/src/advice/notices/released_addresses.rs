@@ -3,9 +3,11 @@
 use crate::domain::reason::Code;
 use crate::event::Event;
 use crate::lifecycle::state::Body;
+use crate::text;
+use crate::text::line::Text;
 use crate::update::{History, Warning};
 
-pub(crate) fn warnings(history: &History) -> Vec<Warning> {
+pub(crate) fn warnings(history: &History) -> Vec<Warning<Text>> {
     let mut warnings = Vec::new();
     let mut address_at_the_stop = None;
     for recorded in history.recorded() {
@@ -19,7 +21,7 @@ pub(crate) fn warnings(history: &History) -> Vec<Warning> {
             Event::InstanceStopped(stopped) => {
                 let Some(address) = address_at_the_stop.take() else { continue };
                 let node = &stopped.node;
-                let message = format!(
+                let message = text!(
                     "the stop of {node} released its public address {address}; replace it in DNS records, allow lists \
                      and clients"
                 );

@@ -26,7 +26,7 @@ fn unreadable_command(history: &History) -> Option<Notice> {
                 if intended_command(type_name).is_none_or(|meant| !later.contains(meant)) =>
             {
                 let message = format!("{type_name:?} at revision {} has no effect: {problem}", recorded.revision);
-                let remedy = history.state().end.is_none().then(|| "append a corrected command".to_owned());
+                let remedy = history.state().end.is_none().then(|| "append a corrected command".into());
                 return Some(Notice { remedy, ..Notice::new(Severity::Warning, Code::UNREADABLE, None, message) });
             }
             Body::Unreadable { .. } | Body::Newer { .. } => {}

@@ -16,8 +16,11 @@ use crate::recorded::drift::Drift;
 pub use crate::recorded::outage::{began_unwatched, ended_unwatched};
 use crate::recorded::why::awaited;
 use crate::summary::progress::Progress;
-use crate::text::commands::{apply_command, approve_command, resume_command};
+use crate::text;
+use crate::text::commands::{approve_command, resume_command};
+use crate::text::line::Text;
 use crate::text::operation::planned_erasure;
+use crate::text::suggestion::Suggestion;
 use crate::text::{length, names, seconds_between, short_seconds};
 use crate::update::{Activity, History, Outage, Update, Warning};
 
@@ -35,7 +38,8 @@ pub(crate) fn of(overview: &Progress, situation: Situation<'_>) -> Vec<Notice> {
     notices.extend(of_overview(overview));
     notices.extend(erasure(state, update));
     notices.extend(super::workloads::notes(update));
-    let can_be_rolled_back = heard.later.active.is_none() && !heard.later.has_changed_types();
+    let can_be_rolled_back =
+        heard.later.active.is_none() && !heard.later.has_changed_types() && heard.audience.takes_advice();
     notices.extend(if can_be_rolled_back { canary::notice_with_rollback(id, update) } else { canary::notice(update) });
     notices.extend(later_resize(&heard.later, update));
     notices.extend(super::request_notices::of(history));
@@ -57,20 +61,20 @@ fn of_overview(overview: &Progress) -> Vec<Notice> {
     notices
 }
 
-fn info(code: Code, message: String) -> Notice {
+fn info(code: Code, message: impl Into<Text>) -> Notice {
     Notice::new(Severity::Info, code, None, message)
 }
 
 /// Names the update that has changed the types that this one left.
 fn later_resize(later: &LaterUpdates, update: &Update) -> Option<Notice> {
     let message = if let Some(undo) = later.rolled_back_by {
-        format!("update {undo} has since rolled this resize back")
+        text!("update {} has since rolled this resize back", undo)
     } else if let Some(undo) = later.rolling_back {
-        format!("update {undo} is rolling this resize back")
+        text!("update {} is rolling this resize back", undo)
     } else if let Some(resize) = later.resized_by
         && Drift::of(update).is_some()
     {
-        format!("update {resize} has since changed the instance types, so its status has the ones to keep")
+        text!("update {} has since changed the instance types, so its status has the ones to keep", resize)
     } else {
         return None;
     };
@@ -92,12 +96,12 @@ pub(crate) fn unreviewed_losses(situation: Situation<'_>) -> Vec<Notice> {
                   `--waive earlierDataLoss --why REASON` to the next update";
     let notice = |loss: &DataLoss| Notice {
         title: Some(format!("{} LOST ITS DATA", loss.node)),
-        remedy: Some(remedy.to_owned()),
+        remedy: Some(remedy.into()),
         ..Notice::new(
             Severity::Warning,
             Code::EARLIER_DATA_LOSS,
             Some(&loss.node),
-            format!("nobody has reviewed what update {} found", loss.update),
+            text!("nobody has reviewed what update {} found", loss.update),
         )
     };
     losses.iter().map(notice).collect()
@@ -124,7 +128,7 @@ fn past_outage(outage: &Outage, history: &History) -> Option<Notice> {
 }
 
 /// States an outage with its start and, if that is known, its length.
-pub fn outage_in_words(outage: &Outage, history: &History) -> String {
+pub fn outage_in_words(outage: &Outage, history: &History) -> Text {
     let state = history.state();
     let update_ended_at = if state.end.is_some() { state.last_at } else { None };
     let or_earlier = began_unwatched(outage, history);
@@ -136,15 +140,16 @@ pub fn outage_in_words(outage: &Outage, history: &History) -> String {
         (None, true) => "the cluster kept losing its quorum".to_owned(),
     };
     let length = |until| length(outage.since, or_earlier, until);
-    let from = format!("{}{}", outage.since.strftime("%F %T UTC"), if or_earlier { " or earlier" } else { "" });
+    let time = |at| Text::time_as(at, "%F %T %Z");
+    let from = time(outage.since).then(if or_earlier { " or earlier" } else { "" });
 
     match (outage.until, update_ended_at) {
         (Some(until), _) if ended_unwatched(outage, history) => {
-            format!("{what} from {from}, until {} at the latest", until.strftime("%F %T UTC"))
+            text!("{what} from {}, until {} at the latest", from, time(until))
         }
-        (Some(until), _) => format!("{what} for {} from {from}", length(until)),
-        (None, Some(end)) => format!("{what} from {from}, and still {} later when the update ended", length(end)),
-        (None, None) => format!("{what} from {from}, with no recorded end"),
+        (Some(until), _) => text!("{what} for {} from {}", length(until), from),
+        (None, Some(end)) => text!("{what} from {}, and still {} later when the update ended", from, length(end)),
+        (None, None) => text!("{what} from {}, with no recorded end", from),
     }
 }
 
@@ -162,7 +167,7 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
         Some(node) => format!("the update pauses once it has finished {node}"),
         None => "the update is paused".to_owned(),
     };
-    Some(Notice { command: Some(resume_command(id, state)), ..info(Code::PAUSED, message) })
+    Some(Notice { command: Some(resume_command(id, state).into()), ..info(Code::PAUSED, message) })
 }
 
 /// The approval that a paused update also needs.
@@ -173,7 +178,7 @@ fn approval_after_a_pause(id: UpdateId, state: &State) -> Option<Notice> {
 
     let why = awaited(id, state)?;
     Some(Notice {
-        command: state.requested_approval().map(|awaited| approve_command(id, awaited)),
+        command: state.requested_approval().map(|awaited| approve_command(id, state, awaited).into()),
         remedy: why.remedy,
         ..info(Code::APPROVAL_AWAITED, why.detail)
     })
@@ -182,12 +187,7 @@ fn approval_after_a_pause(id: UpdateId, state: &State) -> Option<Notice> {
 /// The notice for an update that waits for an operator after its `apply` has exited.
 pub(crate) fn unwatched(id: UpdateId) -> Notice {
     let message = "its `apply` has exited, so nothing watches the cluster or continues the update";
-    let command = apply_command(id);
-    Notice {
-        remedy: Some(format!("run it last: `{command}`")),
-        command: Some(command),
-        ..info(Code::NOT_WATCHED, message.to_owned())
-    }
+    info(Code::NOT_WATCHED, message).advising("run it last", Suggestion::Continue(id))
 }
 
 fn scheduled(overview: &Progress) -> Option<Notice> {
@@ -241,12 +241,8 @@ pub fn queued(overview: &Progress, history: &History, now: Timestamp) -> Notice 
     let age = short_seconds(history.state().requested_at.map_or(0.0, |at| seconds_between(at, now)));
     let message = format!("{}, requested{by} {age} ago, runs when a worker picks it up", overview.what());
 
-    let command = format!("esdb-rollout cancel {}", overview.update);
-    Notice {
-        remedy: Some(format!("to withdraw it: `{command}`")),
-        command: Some(command),
-        ..Notice::new(Severity::Warning, Code::REQUEST_QUEUED, None, message)
-    }
+    Notice::new(Severity::Warning, Code::REQUEST_QUEUED, None, message)
+        .advising("to withdraw it", Suggestion::Cancel(overview.update))
 }
 
 /// The notice for a planned update, if the unfinished updates of other clusters reach the concurrency `limit`.
@@ -256,11 +252,11 @@ pub fn behind(ahead: &[Progress], limit: usize) -> Option<Notice> {
     }
 
     let first = ahead.first()?;
-    let reason = first.waiting.as_ref().map(|why| format!("; {}", why.detail)).unwrap_or_default();
+    let reason = first.waiting.as_ref().map(|why| text!("; {}", &why.detail)).unwrap_or_default();
     let more = if ahead.len() > 1 { format!(" and {} more", ahead.len() - 1) } else { String::new() };
-    let message = format!("this update would wait for update {} ({}{reason}){more}", first.update, first.headline());
+    let message = text!("this update would wait for update {} ({}{}){more}", first.update, first.headline(), reason);
     let remedy = format!(
         "to start sooner, cancel what is ahead, or raise `max_concurrent_updates`, which is {limit}, and restart any workers"
     );
-    Some(Notice { remedy: Some(remedy), ..Notice::new(Severity::Warning, Code::WAITS_FOR_ROOM, None, message) })
+    Some(Notice { remedy: Some(remedy.into()), ..Notice::new(Severity::Warning, Code::WAITS_FOR_ROOM, None, message) })
 }

@@ -10,7 +10,10 @@ use crate::domain::reason::{Code, PROJECTIONS_STOPPED};
 use crate::domain::words::{comma_list, without_code};
 use crate::event::{Event, InterruptedWorkloads, PlannedMember, WorkloadKind, WorkloadState, Workloads};
 use crate::recorded::events;
+use crate::text;
+use crate::text::line::Text;
 use crate::text::quoted;
+use crate::text::suggestion::Suggestion;
 use crate::update::{History, Update, Warning};
 
 const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
@@ -19,7 +22,7 @@ const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remo
 const NAMES_MAX: usize = 20;
 
 /// `uses_tls` is `None` without a poll, because the stream does not record it.
-pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning> {
+pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning<Text>> {
     let state = history.state();
     let mut warnings = Vec::new();
 
@@ -53,7 +56,7 @@ pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning
 }
 
 /// The warning about the workloads of one kind that are stuck or missing on the new leader.
-fn not_continued(workloads: &Workloads, kind: WorkloadKind, cluster: &ClusterName) -> Option<Warning> {
+fn not_continued(workloads: &Workloads, kind: WorkloadKind, cluster: &ClusterName) -> Option<Warning<Text>> {
     let is_stuck = workloads.of(kind).stuck == Some(true);
     let missing = in_state(workloads.of(kind), WorkloadState::Missing);
     if !is_stuck && missing.is_empty() {
@@ -64,22 +67,23 @@ fn not_continued(workloads: &Workloads, kind: WorkloadKind, cluster: &ClusterNam
         WorkloadKind::Projections => (Code::PROJECTIONS_MISSING, "projections have not run"),
         WorkloadKind::Subscriptions => (Code::CONSUMERS_MISSING, "subscription groups have had no consumer"),
     };
-    let restart = format!("esdb-rollout apply --cluster {} --strategy restart", quoted(cluster.as_str()));
+    let restart = Suggestion::Arguments(format!("apply --cluster {} --strategy restart", quoted(cluster.as_str())));
     let remedy = match kind {
-        WorkloadKind::Projections if is_stuck => format!(
-            "the leader ignores requests for them, which only its restart cures: `{restart}`. A \
-             projection's maxAllowedWritesInFlight above 0 can cause this"
+        WorkloadKind::Projections if is_stuck => text!(
+            "the leader ignores requests for them, which only its restart cures: `{}`. A \
+             projection's maxAllowedWritesInFlight above 0 can cause this",
+            restart
         ),
         WorkloadKind::Projections => {
-            format!("check RunProjections on every voter, then run a rolling restart: `{restart}`")
+            text!("check RunProjections on every voter, then run a rolling restart: `{}`", restart)
         }
         WorkloadKind::Subscriptions => {
-            "restart their consumers, and make them resubscribe when they are disconnected".to_owned()
+            "restart their consumers, and make them resubscribe when they are disconnected".into()
         }
     };
 
     let names = if missing.is_empty() { "all of them".to_owned() } else { listed(&missing) };
-    let message = format!("{symptom} since the leader changed: {names}; {remedy}");
+    let message = text!("{symptom} since the leader changed: {names}; {}", remedy);
     Some(Warning::new(code, workloads.leader.clone(), message))
 }
 
@@ -128,7 +132,7 @@ fn listed(names: &[&str]) -> String {
     }
 }
 
-fn stopped_projections(names: &[&str], leader: &PlannedMember, uses_tls: Option<bool>) -> Warning {
+fn stopped_projections(names: &[&str], leader: &PlannedMember, uses_tls: Option<bool>) -> Warning<Text> {
     let (curl, scheme, hint) = match uses_tls {
         Some(false) => ("curl", "http", ""),
         Some(true) => ("curl -u admin", "https", "; add --cacert FILE for a private CA"),
@@ -138,10 +142,8 @@ fn stopped_projections(names: &[&str], leader: &PlannedMember, uses_tls: Option<
     let encoded = names.iter().map(|name| utf8_percent_encode(name, PATH_SEGMENT));
     let urls = encoded.map(|name| quoted(&format!("{scheme}://{address}/projection/{name}/command/enable")));
 
-    let message = format!(
-        "projections stopped when {node} became the leader: {}; to start them: `{curl} -X POST -d '' {}`{hint}",
-        listed(names),
-        Vec::from_iter(urls).join(" ")
-    );
+    let start = Suggestion::Shell(format!("{curl} -X POST -d '' {}", Vec::from_iter(urls).join(" ")));
+    let message =
+        text!("projections stopped when {node} became the leader: {}; to start them: `{}`{hint}", listed(names), start);
     Warning::new(Code::PROJECTIONS_STOPPED, node.clone(), message)
 }

@@ -1,7 +1,6 @@
 //! What only the screens need beyond the status.
 
 use jiff::ZonedDateTime;
-use jiff::tz::TimeZone;
 
 use crate::domain::ids::UpdateId;
 use crate::event::{Event, Gate, UpdateRequested};
@@ -9,6 +8,8 @@ use crate::lifecycle::state::State;
 use crate::recorded::events;
 use crate::recorded::leader::RecordedLeaders;
 use crate::recorded::why::{Why, held_by_a_person};
+use crate::text::audience::Audience;
+use crate::text::line::Text;
 use crate::update::History;
 use crate::update::booking::Booking;
 
@@ -17,8 +18,6 @@ use crate::update::booking::Booking;
 pub(crate) struct ShortFacts {
     /// The requested gates that the update has not passed.
     pub gates: Vec<Gate>,
-    /// Whether it waits for an approval that `approve` can ask for.
-    pub awaits_a_requested_approval: bool,
     pub leaders: RecordedLeaders,
     /// The pause that is in effect, or that no worker has read yet.
     pub pause: Option<Why>,
@@ -27,19 +26,18 @@ pub(crate) struct ShortFacts {
     /// The request, while it is a booking.
     pub booked: Option<UpdateRequested>,
     /// What the command knows from other streams, or from its own run.
-    pub notes: Vec<String>,
+    pub notes: Vec<Text>,
 }
 
 impl ShortFacts {
-    pub(super) fn of(update: UpdateId, history: &History) -> Self {
+    pub(super) fn of(update: UpdateId, history: &History, audience: &Audience) -> Self {
         let state = history.state();
         let paused = state.expected_pause().map(|pause| State { paused: Some(pause), ..state.clone() });
         Self {
             gates: upcoming_gates(history),
-            awaits_a_requested_approval: state.requested_approval().is_some(),
             leaders: RecordedLeaders::of(history),
             pause: paused.and_then(|paused| held_by_a_person(update, &paused, history.recorded())),
-            not_before: start_time(state),
+            not_before: start_time(state, audience),
             booked: Booking::of(state).map(|booking| booking.request.clone()),
             notes: Vec::new(),
         }
@@ -47,26 +45,19 @@ impl ShortFacts {
 }
 
 impl super::UpdateStatus {
-    /// Shows its start time in this zone.
-    #[must_use]
-    pub fn in_zone(mut self, zone: TimeZone) -> Self {
-        self.short.not_before = self.short.not_before.map(|start| start.with_time_zone(zone));
-        self
-    }
-
     /// Its start time, while that is still to come.
     pub fn start_time(&self) -> Option<&ZonedDateTime> {
         self.short.not_before.as_ref().filter(|start| start.timestamp() > self.status.at)
     }
 }
 
-fn start_time(state: &State) -> Option<ZonedDateTime> {
+fn start_time(state: &State, audience: &Audience) -> Option<ZonedDateTime> {
     if state.end.is_some() {
         return None;
     }
 
     let start = state.request.as_ref()?.not_before?;
-    Some(start.to_zoned_datetime(TimeZone::UTC))
+    Some(start.to_zoned_datetime(audience.zone()))
 }
 
 fn upcoming_gates(history: &History) -> Vec<Gate> {

@@ -1,8 +1,6 @@
 //! The full status of an update: its progress, its problem, and the status of its cluster.
 
 pub(crate) mod facts;
-mod keyboard;
-mod without_remedies;
 
 use jiff::Timestamp;
 use serde::Serialize;
@@ -28,7 +26,10 @@ use crate::recorded::why::Why;
 use crate::recorded::{canary, events};
 use crate::summary::progress::Progress;
 use crate::summary::worker_gaps::{WorkerGap, worker_gaps};
+use crate::text;
+use crate::text::audience::Audience;
 use crate::text::codes::{is_of_the_cluster, outlasts_its_update};
+use crate::text::line::Text;
 use crate::text::operation::noun;
 use crate::text::seconds_between;
 use crate::update::{Activity, CurrentNode, History};
@@ -64,19 +65,16 @@ pub struct UpdateStatus {
     /// What the cluster's later updates mean for this one.
     #[serde(skip)]
     pub later: LaterUpdates,
+    /// Whether `resume` would run it now: it has no process, and it waits for nobody's consent.
     #[serde(skip)]
-    only_needs_apply: bool,
-    /// Whether `resume` runs the update if no other process does.
+    pub only_needs_apply: bool,
     #[serde(skip)]
-    is_offered: bool,
-    /// Whether the reader's login may not write.
+    pub audience: Audience,
     #[serde(skip)]
-    pub(crate) is_read_only: bool,
-    #[serde(skip)]
-    pub(crate) if_killed: Option<String>,
+    pub(crate) if_killed: Option<Text>,
     /// The last resort of a login that has tried to take the update over, and may not write.
     #[serde(skip)]
-    pub start_if_killed: Option<String>,
+    pub start_if_killed: Option<Text>,
     #[serde(skip)]
     pub(crate) problem: Option<Notice>,
     /// Whether it is at a gate that the request asked for, and no external change has paused it.
@@ -135,53 +133,39 @@ impl UpdateStatus {
         }
         status.add(update_notices::unreviewed_losses(situation));
         status.steps = steps::of(&mut status, Some(situation), diagnosis.as_ref());
+        if heard.audience.is_read_only {
+            if let Some(start) = situation.start_without_a_process() {
+                status.steps.retain(|step| step.command != start.command);
+                status.steps.push(start);
+            }
+            status.add([update_notices::read_only_login()]);
+        }
 
         let failure = FailureSummary::of(&progress, situation);
         if progress.remedy.is_some() && is_settled(&progress, &heard.later) {
-            progress.remedy = Some("no retry is needed".to_owned());
+            progress.remedy = Some("no retry is needed".into());
         }
 
         let is_paused_externally = state.paused.is_some() && state.foreign.is_some();
-        let mut built = Self {
+        Self {
             trouble: problem.as_ref().map(Trouble::of),
             failure,
             worker_gaps: worker_gaps(&progress, history, now),
             operator_actions: operator_actions::latest(history.recorded()),
             done_by: heard.later.done_by,
             later: heard.later,
-            is_offered: situation.offered_update().is_some(),
-            is_read_only: heard.is_read_only,
+            audience: heard.audience.clone(),
             steps_of_another: None,
             only_needs_apply: situation.only_needs_apply(),
             if_killed: situation.if_killed(&status.steps),
             start_if_killed: situation.start_if_killed(),
             is_at_a_requested_gate: state.requested_approval().is_some() && !is_paused_externally,
-            short: ShortFacts::of(progress.update, history),
+            short: ShortFacts::of(progress.update, history, &heard.audience),
             progress,
             status,
             absences,
             problem,
-        };
-        if heard.is_read_only {
-            built.leave_to_an_operator(situation);
         }
-        built
-    }
-
-    /// Replaces the steps that the reader's login cannot take.
-    fn leave_to_an_operator(&mut self, situation: Situation<'_>) {
-        steps::leave_to_an_operator(&mut self.status.steps);
-        if let Some(failure) = &mut self.failure {
-            steps::leave_to_an_operator(&mut failure.steps);
-        }
-        if let Some(remedy) = self.remedy_without_a_worker(&steps::apply_command(self.progress.update)) {
-            self.set_remedy(&for_an_operator(&remedy));
-        }
-        if let Some(start) = situation.start_without_a_process() {
-            self.status.steps.retain(|step| step.command != start.command);
-            self.status.steps.push(start);
-        }
-        self.status.add([update_notices::read_only_login()]);
     }
 
     /// Whether it advises anything that takes write access to the event store, or may: a stored remedy is prose.
@@ -209,23 +193,14 @@ impl UpdateStatus {
             && !self.status.is_impaired()
     }
 
-    /// Whether `resume` would run it now: it has no process, and it waits for nobody's consent.
-    pub fn only_needs_apply(&self) -> bool {
-        self.only_needs_apply && self.is_offered
-    }
-
-    /// Adds the notices about the cluster's waiting requests, whose remedies all take write access.
-    pub fn add_requests(&mut self, mut notices: Vec<Notice>) {
-        if self.is_read_only {
-            for notice in &mut notices {
-                notice.remedy = notice.remedy.as_deref().map(for_an_operator);
-            }
-        }
-        self.status.add(notices);
+    /// Whether the request is queued for no other reason than that no worker has picked it up.
+    pub(crate) fn awaits_its_first_worker(&self) -> bool {
+        let lacks_a_worker = self.progress.waiting.as_ref().is_some_and(|why| why.code == reason::NO_WORKER);
+        lacks_a_worker && self.progress.worker.is_none()
     }
 
     /// Adds lines to the notes of the frame.
-    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = String>) {
+    pub fn add_notes(&mut self, notes: impl IntoIterator<Item = Text>) {
         self.short.notes.extend(notes);
     }
 
@@ -260,10 +235,6 @@ impl UpdateStatus {
     }
 }
 
-fn for_an_operator(remedy: &str) -> String {
-    format!("ask an operator, with their login: {remedy}")
-}
-
 /// The state after the pauses and resumptions that no worker is there to read, which may stay unread for days.
 fn expected_state(state: &State, heard: &LiveObservations) -> Option<State> {
     let lacks_a_worker = state.end.is_none() && (heard.silent.is_some() || heard.is_overdue);
@@ -285,6 +256,15 @@ fn add_observations(progress: &mut Progress, absences: &[Absence], situation: Si
     progress.worker_silent_seconds = heard.silent;
     if let Some(held_back) = &heard.held_back {
         progress.waiting = Some(held_back.clone());
+    }
+
+    let Some(why) = &mut progress.waiting else { return };
+    if why.code == reason::NO_WORKER && progress.worker.is_none() {
+        why.remedy = situation.offered_command().or(why.remedy.take());
+    }
+    // The stored description of a freeze ends with a `thaw`.
+    if why.code == reason::FROZEN && !heard.audience.takes_advice() {
+        why.detail = "a change freeze blocks the next node".into();
     }
 }
 
@@ -309,7 +289,7 @@ fn explain_wait(progress: &mut Progress, own_problem: Option<&Notice>, outage: O
     if let Some(problem) = own_problem {
         progress.waiting = Some(problem.why());
     } else if needs_all_voters && let Some(outage) = outage {
-        let detail = format!("{}: {}", outage.title.as_deref().unwrap_or_default(), outage.message);
+        let detail = text!("{}: {}", outage.title.as_deref().unwrap_or_default(), &outage.message);
         progress.waiting = Some(Why { detail, ..outage.why() });
     }
 }
@@ -327,7 +307,7 @@ fn complete(progress: &mut Progress, situation: Situation<'_>, now: Timestamp) {
     }
     progress.warnings.extend(released_addresses::warnings(history));
     if let Some(parked) = &state.parked {
-        progress.warnings.retain(|warning| warning.message != parked.found);
+        progress.warnings.retain(|warning| warning.message.as_str() != parked.found);
     }
 
     if heard.is_overdue {

@@ -5,11 +5,12 @@ use crate::domain::reason::{self, Code, WINDOW_CLOSED};
 use crate::event::{UpdateParked, window};
 use crate::lifecycle::state::{HISTORY_ILLEGAL_REMEDY, State};
 use crate::recorded::old_streams::lacks_added_fields;
+use crate::text::line::Text;
 use crate::update::History;
 
 pub(super) fn illegal_history(state: &State) -> Option<Why> {
     let problem = state.broken.as_deref()?;
-    Some(Why::of(Code::HISTORY_ILLEGAL, problem).remedy(state.with_region(HISTORY_ILLEGAL_REMEDY)))
+    Some(Why::of(Code::HISTORY_ILLEGAL, problem).remedy(Text::stored(&state.with_region(HISTORY_ILLEGAL_REMEDY))))
 }
 
 /// A rollback request outdates the remedy of an earlier park, except at a gate. If the update still needs attention,
@@ -17,7 +18,8 @@ pub(super) fn illegal_history(state: &State) -> Option<Why> {
 pub(super) fn parked(park: &UpdateParked, state: &State, history: &History) -> Why {
     let is_renewed = history.update().parked_gate().is_none() && !lacks_added_fields(history);
     let is_outdated = state.rollback_at > state.parked_at && is_renewed;
-    if is_outdated { Why::with_stored_code(&park.code, park.found.as_str()) } else { Why::of_parked(park) }
+    let why = Why::of_parked(park);
+    if is_outdated { Why { remedy: None, ..why } } else { why }
 }
 
 pub(super) fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {

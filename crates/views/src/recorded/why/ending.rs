@@ -4,6 +4,8 @@ use super::Why;
 use crate::domain::reason::Code;
 use crate::event::Operation;
 use crate::lifecycle::state::State;
+use crate::text;
+use crate::text::line::Text;
 use crate::text::short_seconds;
 use crate::update::{Activity, CurrentNode, Service, Update};
 
@@ -22,26 +24,26 @@ pub fn when_it_ends(state: &State) -> &'static str {
 }
 
 /// When a cancelled update ends. The worker interrupts neither a command nor the wait for its restart.
-pub fn when_cancelled(update: &Update) -> String {
+pub fn when_cancelled(update: &Update) -> Text {
     match (&update.spec().operation, update.current_node(), update.awaited_restart()) {
         (Operation::Run(run), Some(CurrentNode { node, activity: Activity::Task, service, .. }), _) => {
-            let mut when = format!("once command `{}` has finished on {node}", run.command);
+            let mut when = text!("once command `{}` has finished on {node}", &run.command);
             if let Some((deadline, restart)) = update.command_deadline() {
-                when += &format!(" or times out at {} UTC", deadline.strftime("%H:%M:%S"));
+                when.push(text!(" or times out at {}", Text::time_as(deadline, "%T %Z")));
                 if let Some(restart) = restart {
-                    when += &format!(", plus up to {} for a pending restart", short_seconds(restart.wait_seconds));
+                    when.push(format!(", plus up to {} for a pending restart", short_seconds(restart.wait_seconds)));
                 }
             }
             if service == Service::Down {
-                when += "; the node must also be back in service";
+                when.push("; the node must also be back in service");
             }
             when
         }
         (_, Some(CurrentNode { node, service: Service::AwaitsRestart, .. }), Some(restart)) => {
             let limit = short_seconds(restart.wait_seconds);
-            format!("once {node} has restarted, or {limit} after its command if it does not")
+            text!("once {node} has restarted, or {limit} after its command if it does not")
         }
-        _ => when_it_ends(update.state()).to_owned(),
+        _ => when_it_ends(update.state()).into(),
     }
 }
 

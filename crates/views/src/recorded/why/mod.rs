@@ -18,12 +18,12 @@ pub(crate) use self::operator::awaited;
 pub use self::operator::held_by_a_person;
 pub use self::precedence::{blocker, why};
 pub use self::predecessor::awaiting_predecessor;
-pub(crate) use self::request::worker_remedy;
 pub use self::request::{booking_remedy, no_worker, scheduled};
-use crate::domain::reason::Code;
+use crate::domain::reason::{Code, FROZEN, PAUSED};
 use crate::event::{Number, Reason, StepDelayed, UpdateParked};
 use crate::lifecycle::measurement::Measurement;
-use crate::text::screen::Text;
+use crate::text;
+use crate::text::line::{Kind, Text};
 use crate::text::short_seconds;
 
 /// The reason why the next step has not started yet.
@@ -34,79 +34,77 @@ pub struct Why {
     /// A stable code for scripts.
     pub code: String,
     /// A description for operators.
-    pub detail: String,
+    pub detail: Text,
     /// Related measurements, such as elapsed seconds.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub numbers: Vec<Number>,
     /// What the operator should do, or `None` if no action is needed.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub remedy: Option<String>,
+    pub remedy: Option<Text>,
 }
 
 impl Why {
     /// Creates a reason without measurements or a remedy.
-    pub fn of(code: Code, detail: impl Into<String>) -> Self {
+    pub fn of(code: Code, detail: impl Into<Text>) -> Self {
         Self::with_stored_code(code.as_str(), detail)
     }
 
     /// A reason with a code from a stream, which may be EC2's or a later release's.
-    pub(crate) fn with_stored_code(code: &str, detail: impl Into<String>) -> Self {
+    pub(crate) fn with_stored_code(code: &str, detail: impl Into<Text>) -> Self {
         Self { code: code.into(), detail: detail.into(), numbers: Vec::new(), remedy: None }
     }
 
     /// Adds a remedy.
-    pub fn remedy(self, remedy: impl Into<String>) -> Self {
+    pub fn remedy(self, remedy: impl Into<Text>) -> Self {
         Self { remedy: Some(remedy.into()), ..self }
     }
 
     /// One reason of a rejection.
     pub fn of_reason(reason: &Reason) -> Self {
-        Self::with_stored_code(&reason.code, reason.found.as_str()).remedy(reason.remedy.as_str())
+        Self::with_stored_code(&reason.code, Text::stored(&reason.found)).remedy(Text::stored(&reason.remedy))
     }
 
     /// The reason why the update was parked.
     pub(crate) fn of_parked(parked: &UpdateParked) -> Self {
-        Self::with_stored_code(&parked.code, parked.found.as_str()).remedy(parked.remedy.as_str())
+        Self::with_stored_code(&parked.code, Text::stored(&parked.found)).remedy(Text::stored(&parked.remedy))
     }
 
     /// The reason for a recorded delay.
     pub(crate) fn of_delay(delayed: &StepDelayed) -> Self {
-        Self { numbers: delayed.numbers.clone(), ..Self::with_stored_code(&delayed.reason, delayed.detail.as_str()) }
+        // A pause and a freeze quote a user's reason, so only what follows that can have a command of ours.
+        let detail = match delayed.detail.rsplit_once("; to ") {
+            Some((cause, remedy)) if [PAUSED, FROZEN].contains(&delayed.reason.as_str()) => {
+                text!("{}; to {}", Text::quoted(cause), Text::stored(remedy))
+            }
+            _ => Text::stored(&delayed.detail),
+        };
+        Self { numbers: delayed.numbers.clone(), ..Self::with_stored_code(&delayed.reason, detail) }
     }
 
     /// Formats the code, detail and measurements.
-    pub fn what(&self) -> String {
-        format!("{}: {}", self.code, self.sentence())
+    pub fn what(&self) -> Text {
+        text!("{}: {}", &self.code, self.sentence())
     }
 
     /// Formats the detail and measurements.
-    pub fn sentence(&self) -> String {
+    pub fn sentence(&self) -> Text {
         let numbers = numbers(&self.numbers);
-        if numbers.is_empty() { self.detail.clone() } else { format!("{} ({numbers})", self.detail) }
+        if numbers.is_empty() { self.detail.clone() } else { text!("{} ({numbers})", &self.detail) }
     }
 
-    /// Whether the detail names who paused the update, and quotes their reason.
+    /// Whether the detail quotes who paused the update, or why.
     pub fn quotes_a_pause(&self) -> bool {
-        self.code == Code::PAUSED.as_str() && self.detail.starts_with(&self.code)
-    }
-
-    /// [`Why::sentence`], for a screen.
-    pub fn text(&self) -> Text {
-        if self.quotes_a_pause() { Text::quoted(&self.detail) } else { self.sentence().into() }
+        self.code == PAUSED && self.detail.parts().any(|(_, kind)| *kind == Kind::Quoted)
     }
 
     /// Formats a line of progress. Like an error, it starts with the code only if an operator has to act.
-    pub fn progress(&self) -> String {
-        if self.remedy.is_some() { self.line() } else { format!("{} [{}]", self.sentence(), self.code) }
+    pub fn progress(&self) -> Text {
+        if self.remedy.is_some() { self.line() } else { text!("{} [{}]", self.sentence(), &self.code) }
     }
 
     /// Formats [`Why::what`] and the remedy as one line.
-    pub fn line(&self) -> String {
-        let mut text = self.what();
-        if let Some(remedy) = &self.remedy {
-            text.push_str(&format!("; {remedy}"));
-        }
-        text
+    pub fn line(&self) -> Text {
+        Text::join([self.what()].iter().chain(&self.remedy), "; ")
     }
 }
 

@@ -8,6 +8,7 @@ use crate::event::Operation;
 use crate::lifecycle::limits::PERSON_AFTER;
 use crate::lifecycle::state::{NodeUpdate, State, Step};
 use crate::recorded::current_node::down_since;
+use crate::text;
 use crate::text::operation::noun;
 use crate::text::{seconds_between, short_seconds};
 use crate::update::{Activity, CurrentNode, History, Service};
@@ -63,7 +64,7 @@ pub(super) fn in_task(state: &State, history: &History, now: jiff::Timestamp) ->
             (Code::RESTART_AWAITED, detail)
         }
         (Service::InTask, _) if is_running && state.cancelled.is_some() && matches!(operation, Operation::Run(_)) => {
-            (Code::TASK_RUNS, format!("the update ends {}", when_cancelled(update)))
+            return Some(Why::of(Code::TASK_RUNS, text!("the update ends {}", when_cancelled(update))));
         }
         (Service::InTask, _) if is_running => (Code::TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
         (Service::InTask, _) => {

@@ -7,7 +7,9 @@ use crate::event::Gate;
 use crate::foreground::BY_APPLY;
 use crate::lifecycle::state::{Recorded, State};
 use crate::recorded::origins;
+use crate::text;
 use crate::text::commands::{CHECK_THE_DATA, approve_command, resume_command};
+use crate::text::line::Text;
 use crate::text::names;
 
 /// The pause that blocks the update or, if it is not paused, the approval that it is waiting for. Returns `None` if
@@ -23,15 +25,15 @@ fn paused(update: UpdateId, state: &State, history: &[Recorded]) -> Option<Why> 
     let paused = state.paused.as_ref()?;
     let detail = match (&paused.by, &paused.why) {
         // A pause for an external change has a reason that is already a complete sentence.
-        (None, Some(why)) if state.foreign.is_some() => why.clone(),
+        (None, Some(why)) if state.foreign.is_some() => Text::stored(why),
         // The reason names the signal or the timeout.
-        (Some(by), Some(why)) if by == BY_APPLY => format!("paused: {why}"),
+        (Some(by), Some(why)) if by == BY_APPLY => text!("paused: {}", Text::quoted(why)),
         (_, why) => {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
-            format!("paused by {}{why}", origins::of_pause(paused, history).brief())
+            text!("paused by {}", Text::quoted(&(origins::of_pause(paused, history).brief() + &why)))
         }
     };
-    Some(Why::of(Code::PAUSED, detail).remedy(format!("to continue: `{}`", resume_command(update, state))))
+    Some(Why::of(Code::PAUSED, detail).remedy(text!("to continue: `{}`", resume_command(update, state))))
 }
 
 pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {
@@ -53,6 +55,6 @@ pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     };
 
     let detail = format!("approval required{position} (gate {}){doubt}", awaited.gate);
-    let remedy = format!("{check}: `{}`", approve_command(update, awaited));
+    let remedy = text!("{check}: `{}`", approve_command(update, state, awaited));
     Some(Why::of(Code::APPROVAL_AWAITED, detail).remedy(remedy))
 }

@@ -10,6 +10,7 @@ use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
 use crate::lifecycle::state::{State, Step};
 use crate::recorded::park::ongoing_park;
+use crate::text::line::Text;
 use crate::update::History;
 
 /// The inputs from which a reason is derived.
@@ -76,7 +77,7 @@ impl Source {
     }
 
     /// The facts from other events that are shown after this source's reason.
-    fn notes(self, state: &State, history: &History) -> Vec<String> {
+    fn notes(self, state: &State, history: &History) -> Vec<Text> {
         match self {
             Self::Park | Self::EarlierPark => {
                 notes::rollback_request(state).into_iter().chain(notes::start_error(state, history)).collect()
@@ -101,7 +102,7 @@ pub fn why(update: UpdateId, state: &State, history: &History, now: jiff::Timest
         if let Some(why) = source.reason(context) {
             let mut clauses = vec![why.detail];
             clauses.extend(source.notes(state, history));
-            return Some(Why { detail: clauses.join("; "), ..why });
+            return Some(Why { detail: Text::join(clauses, "; "), ..why });
         }
     }
     Some(Why::of(Code::BETWEEN_NODES, "selecting the next node"))

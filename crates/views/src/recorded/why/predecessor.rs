@@ -5,6 +5,7 @@ use super::precedence::why;
 use super::request::status_remedy;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
+use crate::text;
 use crate::update::History;
 
 /// What a superseding request is waiting for, while update `old` must end first.
@@ -13,13 +14,11 @@ pub fn awaiting_predecessor(old: UpdateId, history: &History, now: jiff::Timesta
     let cancellation = if old_state.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
     let (activity, remedy) = match why(old, old_state, history, now) {
         // A pause does not delay a cancellation, so its advice does not apply.
-        Some(why) if why.code == Code::PAUSED.as_str() && old_state.current.is_none() => {
-            ("it is paused".to_owned(), None)
-        }
-        Some(why) => (format!("{}: {}", why.code, why.detail), why.remedy),
-        None => ("it has ended, and this update starts shortly".to_owned(), None),
+        Some(why) if why.code == Code::PAUSED.as_str() && old_state.current.is_none() => ("it is paused".into(), None),
+        Some(why) => (text!("{}: {}", why.code, why.detail), why.remedy),
+        None => ("it has ended, and this update starts shortly".into(), None),
     };
 
-    let waits = format!("update {old} must end first and {cancellation}; {activity}");
+    let waits = text!("update {} must end first and {cancellation}; {}", old, activity);
     Why::of(Code::WAITS_FOR_SUPERSEDED, waits).remedy(remedy.unwrap_or_else(|| status_remedy(old)))
 }

@@ -4,7 +4,9 @@ use super::Why;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::Code;
 use crate::lifecycle::state::State;
-use crate::text::commands::apply_command;
+use crate::text;
+use crate::text::line::Text;
+use crate::text::suggestion::Suggestion;
 use crate::text::{seconds_between, short_seconds};
 use crate::update::booking::Booking;
 
@@ -16,7 +18,7 @@ pub(super) fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp)
         return Some(Why::of(Code::NO_REQUEST, "the update's stream is empty"));
     }
     if let Some(bad) = &state.bad_request {
-        return Some(Why::with_stored_code(&bad.code, bad.found.as_str()).remedy(bad.remedy.as_str()));
+        return Some(Why::of_reason(bad));
     }
 
     if let Some(booking) = Booking::of(state)
@@ -29,7 +31,7 @@ pub(super) fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp)
     if state.holder.is_none() {
         // Only the superseded update's own stream shows whether it has ended.
         let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(update, state, now)) };
-        let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
+        let waits = text!("requested {} ago; starts when update {} has ended", waited(state, now), old);
         return Some(Why::of(Code::WAITS_FOR_SUPERSEDED, waits).remedy(status_remedy(old)));
     }
 
@@ -46,21 +48,22 @@ fn booked(update: UpdateId, booking: Booking<'_>, now: jiff::Timestamp) -> Optio
         return Some(scheduled(booking.due_at));
     }
     if booking.is_missed(now) {
-        let detail = format!("overdue: it had to start by {:.0}, so the next worker rejects it", booking.deadline);
+        let detail =
+            text!("overdue: it had to start by {}, so the next worker rejects it", Text::time(booking.deadline));
         return Some(
-            Why::of(Code::START_MISSED, detail).remedy(format!("to withdraw it: `esdb-rollout cancel {update}`")),
+            Why::of(Code::START_MISSED, detail).remedy(text!("to withdraw it: `{}`", Suggestion::Cancel(update))),
         );
     }
     if booking.request.supersedes.is_some() {
         return None;
     }
 
-    let detail = format!("overdue: no worker has picked up the update, which was due at {:.0}", booking.due_at);
-    Some(Why::of(Code::NO_WORKER, detail).remedy(worker_remedy(&apply_command(update))))
+    let detail = text!("overdue: no worker has picked up the update, which was due at {}", Text::time(booking.due_at));
+    Some(Why::of(Code::NO_WORKER, detail).remedy(worker_remedy(update)))
 }
 
 pub fn scheduled(start: jiff::Timestamp) -> Why {
-    Why::of(Code::NOT_BEFORE, format!("starts at {start}"))
+    Why::of(Code::NOT_BEFORE, text!("starts at {}", Text::time(start)))
 }
 
 /// The time since the request.
@@ -68,26 +71,28 @@ fn waited(state: &State, now: jiff::Timestamp) -> String {
     short_seconds(state.requested_at.map_or(0.0, |at| seconds_between(at, now)))
 }
 
-pub(super) fn status_remedy(other: UpdateId) -> String {
-    format!("check that update: `esdb-rollout status {other}`")
+pub(super) fn status_remedy(other: UpdateId) -> Text {
+    text!("check that update: `{}`", Suggestion::Status(other))
 }
 
 pub fn no_worker(id: UpdateId, state: &State, now: jiff::Timestamp) -> Why {
     Why::of(Code::NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now)))
-        .remedy(worker_remedy(&apply_command(id)))
+        .remedy(worker_remedy(id))
 }
 
 /// The remedy for a booking of a cluster that has no standing worker.
-pub fn booking_remedy(cluster: &ClusterName, apply: &str) -> String {
-    format!(
-        "no standing worker serves {cluster}, so start one before then: `esdb-rollout worker`; or keep this command \
-         running: `{apply}`"
+pub fn booking_remedy(cluster: &ClusterName, update: UpdateId) -> Text {
+    text!(
+        "no standing worker serves {cluster}, so start one before then: `{}`; or keep this command running: `{}`",
+        Suggestion::Bare("worker"),
+        Suggestion::Continue(update)
     )
 }
 
-pub(crate) fn worker_remedy(apply: &str) -> String {
-    format!(
-        "start a worker that is configured for this event store and this cluster: `esdb-rollout worker`; without a \
-         standing worker: `{apply}`"
+fn worker_remedy(update: UpdateId) -> Text {
+    text!(
+        "start a worker that is configured for this event store and this cluster: `{}`; without a standing worker: `{}`",
+        Suggestion::Bare("worker"),
+        Suggestion::Continue(update)
     )
 }

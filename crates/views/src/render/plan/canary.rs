@@ -1,27 +1,24 @@
 //! A plan's lines about its canary.
 
-use super::fact::Fact;
+use super::fact::{Fact, labelled};
 use crate::event::{CanarySpec, PlannedMember, Role, UpdatePlanned};
 use crate::lifecycle::limits::CANARY_RESIGNATIONS_MAX;
+use crate::text::line::Text;
 use crate::text::short_seconds;
 
 /// The line of a plan.
-pub(crate) fn planned(spec: CanarySpec) -> Fact {
+pub(crate) fn planned(spec: CanarySpec) -> Text {
     let time = short_seconds(spec.seconds);
-    Fact::option("Canary", &format!("the first voter that has a new type leads for {time} before another is stopped"))
+    labelled("Canary", format!("the first voter that has a new type leads for {time} before another is stopped"))
 }
 
 /// A plan's line about elections. Their winner is not certain, so their number is not either.
-pub(crate) fn planned_elections() -> Fact {
+pub(crate) fn planned_elections() -> Text {
     let text = format!(
         "pause for a few seconds at each election: up to {CANARY_RESIGNATIONS_MAX} to elect the canary, and as many \
          to replace it if it fails"
     );
-    let sentence = format!(
-        "Electing the canary takes up to {CANARY_RESIGNATIONS_MAX} leader elections, as does replacing it if it fails. \
-         Each pauses writes for a few seconds."
-    );
-    Fact::new("Writes", &text, &sentence)
+    labelled("Writes", text)
 }
 
 /// A plan's line about a canary that has a lower priority than another voter. Nothing ends its leadership if it passes.

@@ -7,7 +7,8 @@ use crate::domain::reason;
 use crate::domain::reason::FROZEN;
 use crate::event::{CheckOutcome, PlannedCheck, Reason, Severity};
 use crate::recorded::drift::is_accepted_by_tag;
-use crate::text::screen::{Form, Text};
+use crate::text;
+use crate::text::line::{Text, Tone};
 use esdb_rollout_core::plan::{Check, find as catalogued};
 
 /// The title of a check that passed, and its finding if it has one.
@@ -56,14 +57,14 @@ fn findings(alike: &[&PlannedCheck]) -> Vec<String> {
 }
 
 impl CheckStatus {
-    fn label(self) -> &'static str {
+    fn label(self) -> Text {
         match self {
-            Self::Refused => "REFUSED",
-            Self::Blocked => "BLOCKED",
-            Self::Warning => "warning",
-            Self::Waived => "WAIVED",
-            Self::Note => "note",
-            Self::Passed => "passed",
+            Self::Refused => Tone::Bad.of("REFUSED"),
+            Self::Blocked => Tone::Waiting.of("BLOCKED"),
+            Self::Warning => Tone::Waiting.of("warning"),
+            Self::Waived => Tone::Waiting.of("WAIVED").then(" "),
+            Self::Note => "note   ".into(),
+            Self::Passed => "passed ".into(),
         }
     }
 }
@@ -72,20 +73,20 @@ impl CheckStatus {
 fn under_status(status: CheckStatus, texts: Vec<Text>) -> Vec<Text> {
     let mut lines = Vec::new();
     for text in texts {
-        let label = if lines.is_empty() { status.label() } else { "" };
-        lines.push(Text::from(format!("{label:<7}  ")).then(text));
+        let label = if lines.is_empty() { status.label() } else { "       ".into() };
+        lines.push(text!("{}  {}", label, text));
     }
     lines
 }
 
 /// The lines for a reason to refuse the request that is not the result of a check.
-fn reason_lines(refusal: &Reason, form: Form) -> Vec<Text> {
+fn reason_lines(refusal: &Reason) -> Vec<Text> {
     let is_freeze = refusal.code == FROZEN;
-    let mut texts: Vec<Text> = vec![format!("{}: {}", refusal.code, refusal.found).into()];
-    if form == Form::Full || !is_freeze {
+    let mut texts: Vec<Text> = vec![text!("{}: {}", &refusal.code, Text::stored(&refusal.found))];
+    if !is_freeze {
         texts.push(format!("required: {}", refusal.wanted).into());
     }
-    texts.push(format!("fix: {}", refusal.remedy).into());
+    texts.push(text!("fix: {}", Text::stored(&refusal.remedy)));
 
     let status = if is_freeze { CheckStatus::Blocked } else { CheckStatus::Refused };
     under_status(status, texts)
@@ -94,7 +95,7 @@ fn reason_lines(refusal: &Reason, form: Form) -> Vec<Text> {
 /// Who waived a check that did not pass, or else what it requires and how to fix it.
 fn waiver_or_remedy(check: &PlannedCheck, verbose: bool) -> Vec<Text> {
     if let Some(by) = &check.waived_by {
-        let until = check.until.map(|at| format!(", until {at}")).unwrap_or_default();
+        let until = check.until.map(|at| text!(", until {}", Text::time(at))).unwrap_or_default();
         let why = check.why.as_deref().unwrap_or("no reason given");
         return vec![Text::from("waived by ").then(Text::quoted(&format!("{by}: {why}"))).then(until)];
     }
@@ -105,18 +106,18 @@ fn waiver_or_remedy(check: &PlannedCheck, verbose: bool) -> Vec<Text> {
         texts.push(format!("required: {wanted}").into());
     }
     if let Some(remedy) = &check.remedy {
-        texts.push(format!("fix: {remedy}").into());
+        texts.push(text!("fix: {}", Text::stored(remedy)));
     }
     texts
 }
 
 impl PlanView {
-    pub(super) fn finding_lines(&self, verbose: bool, form: Form) -> Vec<Text> {
+    pub(super) fn finding_lines(&self, verbose: bool) -> Vec<Text> {
         let mut lines = Vec::new();
         for refusal in &self.reasons {
             let is_of_a_check = self.checks.iter().any(|check| check.code == refusal.code);
             if !is_of_a_check {
-                lines.extend(reason_lines(refusal, form));
+                lines.extend(reason_lines(refusal));
             }
         }
 

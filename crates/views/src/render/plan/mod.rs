@@ -22,8 +22,8 @@ pub use self::fact::labelled;
 pub use self::findings::{node_label, passed_parts};
 pub use self::freeze::PlannedFreeze;
 pub use self::nearest_size::with_nearest_size;
-pub use self::schedule::{not_yet, past_start};
-pub use self::text::Usage;
+pub use self::schedule::{due_start, not_yet, past_start};
+pub use self::text::{Detail, Usage};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::reason::{self, Code, FROZEN};
 use crate::event::{HookNames, PlannedCheck, Reason, Role, UpdateRequested};
@@ -186,7 +186,7 @@ impl PlanView {
     ) -> Self {
         let mut found = found.clone();
         if refused.iter().all(|refusal| refusal.code != Code::START_MISSED.as_str()) {
-            found.checks.extend(schedule::past_start(request, now));
+            found.checks.extend(schedule::past_start(request, now, TimeZone::UTC));
         }
 
         let mut reasons = refused;
@@ -245,6 +245,11 @@ impl PlanView {
 
     /// Shows the start time in this zone.
     pub fn set_zone(&mut self, request: &UpdateRequested, now: Timestamp, zone: TimeZone) {
+        if let Some(check) = self.checks.iter_mut().find(|check| check.code == reason::NOT_BEFORE_PASSED)
+            && let Some(local) = schedule::past_start(request, now, zone.clone())
+        {
+            check.found = local.found;
+        }
         self.schedule = schedule::line(request, now, zone);
     }
 
@@ -315,7 +320,7 @@ mod tests {
 
     use crate::event::{CheckOutcome, Severity, Window};
     use crate::test_history::request;
-    use crate::text::screen::{Form, Screen};
+    use crate::text::screen::Screen;
     use esdb_rollout_core::plan::NO_HISTORY;
 
     fn check(code: &str, outcome: CheckOutcome, severity: Severity) -> PlannedCheck {
@@ -375,8 +380,7 @@ mod tests {
             of("b", "inMemoryDatabase", CheckOutcome::Unknown),
         ];
         let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
-        let text =
-            Screen::of_lines(plan(&request, &found(checks), vec![]).finding_lines(false, Form::Full)).to_string();
+        let text = Screen::of_lines(plan(&request, &found(checks), vec![]).finding_lines(false)).to_string();
         assert!(text.contains("not checked there: scavengeRunning, inMemoryDatabase"), "{text}");
         assert!(text.matches("warning").count() == 2 && text.contains("inMemoryDatabase: b: unknown"), "{text}");
     }
@@ -456,7 +460,7 @@ note     diskUnknown: unknown: x
                 ..check(reason::EXPOSURE, CheckOutcome::Unknown, Severity::Info)
             };
             let view = plan(&request(), &found(vec![exposure]), vec![]);
-            let has_reason = |verbose| view.impact(verbose).any(|fact| fact.sentence.contains(&reason));
+            let has_reason = |verbose| view.time_out_of_service(verbose).is_some_and(|line| line.contains(&reason));
             assert_eq!((has_reason(false), has_reason(true)), (is_shown, true), "{reason}");
         }
     }

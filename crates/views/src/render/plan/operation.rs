@@ -1,8 +1,8 @@
 //! The details of a plan's operation: the steps on each node, the hooks, the write probe and the change freeze.
 
-use super::fact::Fact;
+use super::fact::{Fact, labelled};
 use super::nearest_size::with_nearest_size;
-use super::text::Usage;
+use super::text::Detail;
 use super::{PlanView, canary};
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::ACCEPTS_TAG;
@@ -10,8 +10,9 @@ use crate::domain::reason::{Code, FROZEN};
 use crate::event::{Hook, Operation, UpdatePlanned};
 use crate::recorded::drift::is_accepted_by_tag;
 use crate::summary::progress::Progress;
+use crate::text::line::Text;
 use crate::text::operation::{labelled_options, with_arguments};
-use crate::text::screen::{Form, Screen, Text};
+use crate::text::screen::Screen;
 use crate::update::Update;
 use esdb_rollout_core::plan::Disruption;
 
@@ -59,30 +60,23 @@ impl PlanView {
 
     /// Formats the plan as text. With `verbose`, shows every check.
     pub fn text(&self, verbose: bool) -> String {
-        self.screen(verbose).to_string()
+        self.screen(&Detail { verbose, ..Detail::default() }).to_string()
     }
 
-    pub fn screen(&self, verbose: bool) -> Screen {
-        let mut screen = self.shown_view().render(verbose);
-        screen.append(self.afterword());
-        screen
-    }
-
-    /// The plan for a terminal.
-    pub fn short_screen(&self, usage: &Usage) -> Screen {
-        self.short_screen_under(self.headline().into(), usage)
+    pub fn screen(&self, detail: &Detail) -> Screen {
+        self.screen_under(self.headline(), detail)
     }
 
     /// The same with another headline than the verdict.
-    pub fn short_screen_under(&self, headline: Text, usage: &Usage) -> Screen {
-        let mut screen = self.shown_view().render_short(headline, usage);
+    pub fn screen_under(&self, headline: Text, detail: &Detail) -> Screen {
+        let mut screen = self.shown_view().render(headline, detail);
         screen.append(self.afterword());
         screen
     }
 
-    /// Whether the short screen ends with a labelled line, so that further ones need no blank line before them.
+    /// Whether the screen ends with a labelled line, so that further ones need no blank line before them.
     pub fn ends_with_a_label(&self) -> bool {
-        self.finding_lines(false, Form::Short).is_empty() && self.afterword().blocks().is_empty()
+        self.finding_lines(false).is_empty() && self.afterword().is_empty()
     }
 
     /// The view with the remedies that are only displayed. JSON has the ones that a worker would store.
@@ -148,51 +142,48 @@ impl PlanView {
     }
 
     /// The lines below the steps. What is off, or the same in most plans, needs `verbose`.
-    pub(super) fn details(&self, verbose: bool) -> Vec<Fact> {
+    pub(super) fn details(&self, verbose: bool) -> Vec<Text> {
         let spec = self.spec.spec();
         let mut facts = Vec::new();
 
         let fallbacks = Vec::from_iter(self.fallback_types.iter().map(InstanceType::as_str)).join(", ");
         if !fallbacks.is_empty() {
-            facts.push(Fact::new("Fallbacks", &fallbacks, &format!("fallback types: {fallbacks}")));
+            facts.push(labelled("Fallbacks", fallbacks));
         }
         if let Some(schedule) = &self.schedule {
-            facts.push(Fact::option("Schedule", schedule));
+            facts.push(labelled("Schedule", schedule));
         }
         for (label, text) in labelled_options(spec) {
-            facts.push(Fact::option(label, &text));
+            facts.push(labelled(label, text));
         }
         if (verbose || self.server_versions.differ())
-            && let Some(versions) = self.versions()
+            && let Some(versions) = self.server_versions.list()
         {
-            facts.push(versions);
+            facts.push(labelled("Versions", versions));
         }
 
         if self.checks.iter().any(is_accepted_by_tag) {
-            facts.push(Fact::option(
-                "Your code",
-                &format!("ignores the instance type, according to the tag {ACCEPTS_TAG}"),
-            ));
+            facts.push(labelled("Your code", format!("ignores the instance type, according to the tag {ACCEPTS_TAG}")));
         }
 
         let hooks = self.describe_hooks();
         let has_custom_steps = hooks.is_some() || spec.hold_capacity || matches!(spec.operation, Operation::Run(_));
         if verbose || has_custom_steps {
-            facts.push(Fact::option("Each node", &self.node_steps.join(", ")));
+            facts.push(labelled("Each node", self.node_steps.join(", ")));
         }
         if verbose || hooks.is_some() {
-            facts.push(Fact::option("Hooks", hooks.as_deref().unwrap_or("none in this configuration")));
+            facts.push(labelled("Hooks", hooks.as_deref().unwrap_or("none in this configuration")));
         }
 
         let probe = self.describe_probe();
         if verbose || probe.is_some() {
-            facts.push(Fact::option("Probe", probe.as_deref().unwrap_or("off")));
+            facts.push(labelled("Probe", probe.as_deref().unwrap_or("off")));
         }
 
-        let freeze = self.freeze.as_ref().map(|freeze| freeze.message.as_str());
+        let freeze = self.freeze.as_ref().map(|freeze| Text::stored(&freeze.message));
         let is_freeze_a_finding = self.reasons.iter().any(|reason| reason.code == FROZEN);
         if !is_freeze_a_finding && (verbose || freeze.is_some()) {
-            facts.push(Fact::option("Freeze", freeze.unwrap_or("none")));
+            facts.push(labelled("Freeze", freeze.unwrap_or("none".into())));
         }
 
         if let Some(canary) = spec.canary {
@@ -222,12 +213,6 @@ impl PlanView {
             None => "measures write availability".into(),
             Some(limit) => format!("a write that waits longer than {limit} s blocks the next node"),
         })
-    }
-
-    fn versions(&self) -> Option<Fact> {
-        let list = self.server_versions.list()?;
-        let line = self.server_versions.line()?;
-        Some(Fact::new("Versions", &list, &line))
     }
 
     /// The steps performed on each node, in order.

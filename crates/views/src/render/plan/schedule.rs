@@ -14,7 +14,7 @@ pub(super) fn earliest_start(request: &UpdateRequested, now: Timestamp) -> Times
 }
 
 /// When the update is due to start: at its earliest start, or when its maintenance window next opens after that.
-pub(super) fn due_start(request: &UpdateRequested, now: Timestamp) -> Timestamp {
+pub fn due_start(request: &UpdateRequested, now: Timestamp) -> Timestamp {
     let earliest = earliest_start(request, now);
     if let Some(window) = &request.window
         && !is_open(window, earliest)
@@ -64,12 +64,15 @@ fn exact_duration(seconds: f64) -> String {
 }
 
 /// The warning for a start time in the past. A worker cannot make this check, because it plans only after that time.
-pub fn past_start(request: &UpdateRequested, now: Timestamp) -> Option<PlannedCheck> {
+pub fn past_start(request: &UpdateRequested, now: Timestamp, zone: TimeZone) -> Option<PlannedCheck> {
     let at = request.not_before.filter(|at| *at <= now)?;
     let check = find(reason::NOT_BEFORE_PASSED)?;
     Some(PlannedCheck {
         code: check.code.into(),
-        found: format!("the start time {at} is in the past, so it delays nothing"),
+        found: format!(
+            "the start time {} is in the past, so it delays nothing",
+            date(&at.to_zoned_datetime(zone), now)
+        ),
         outcome: Some(CheckOutcome::Failed),
         severity: Some(check.severity),
         wanted: Some(check.wanted.into()),

@@ -4,19 +4,20 @@ use std::collections::BTreeMap;
 
 use super::PlanVerdict;
 use super::checks::CheckStatus;
-use super::fact::Fact;
-use super::findings::passed_line;
+use super::fact::labelled;
 use super::{PlanView, PlannedStep};
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::domain::reason::AWS_ACCOUNT_DIFFERS;
 use crate::event::{CheckOutcome, Operation, PlannedCheck};
+use crate::text;
+use crate::text::line::{Text, Tone};
 use crate::text::operation::{preposition, with_arguments};
-use crate::text::screen::{Form, Screen, Text, node_lines};
-use crate::text::{plain, role_word, short_seconds};
+use crate::text::screen::{Screen, aligned};
+use crate::text::{role_word, short_seconds};
 use esdb_rollout_core::plan::{Disruption, NO_HISTORY};
 
-/// What a terminal shows if a node gets a smaller type.
+/// What a plan shows if a node gets a smaller type.
 #[derive(Clone, Debug, Default)]
 pub struct Usage {
     /// The resources that each node uses now.
@@ -25,42 +26,29 @@ pub struct Usage {
     pub capacity: Option<String>,
 }
 
+/// What a plan's screen shows beyond the verdict, the steps, their impact and the findings.
+#[derive(Clone, Debug, Default)]
+pub struct Detail {
+    /// Every check and its requirement, and a table of the steps.
+    pub verbose: bool,
+    /// A terminal leaves the instances out.
+    pub is_brief: bool,
+    pub usage: Usage,
+}
+
 impl PlanView {
-    /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
-    /// every check and its requirement.
-    pub(crate) fn render(&self, verbose: bool) -> Screen {
-        let mut screen = Screen::of_lines([self.headline()]);
-        screen.push_all(self.finding_lines(verbose, Form::Full));
-
-        if self.shows_steps(verbose) {
+    /// The findings and their remedies come last.
+    pub(super) fn render(&self, headline: Text, detail: &Detail) -> Screen {
+        let mut screen = Screen::from(headline);
+        let findings = self.finding_lines(detail.verbose);
+        if self.shows_steps(detail.verbose) {
+            let facts = self.facts(detail);
             screen.push("");
-            screen
-                .push_all(self.aws_account_fact().into_iter().chain(self.superseded_fact()).map(|fact| fact.sentence));
-            screen.append(self.table(verbose));
-            if self.has_work() {
-                screen.push_all(self.details(verbose).into_iter().map(|fact| fact.sentence));
-                screen.push_all(self.impact(verbose).map(|fact| fact.sentence));
-            }
-        }
-
-        if verbose && let Some(digest) = &self.digest {
-            screen.push(format!("digest: {digest}"));
-        }
-        screen
-    }
-
-    /// The same for a terminal, where the findings and their remedies come last.
-    pub(crate) fn render_short(&self, headline: Text, usage: &Usage) -> Screen {
-        let mut screen = Screen::of_lines([headline]);
-        let findings = self.finding_lines(false, Form::Short);
-        if self.shows_steps(false) {
-            let facts = self.short_facts(usage);
-            screen.push("");
-            screen.append(self.step_lines(usage));
+            screen.append(self.step_lines(detail));
             if !facts.is_empty() {
                 screen.push("");
             }
-            screen.push_all(facts.into_iter().map(|fact| fact.labelled));
+            screen.push_all(facts);
             if !findings.is_empty() {
                 screen.push("");
             }
@@ -69,20 +57,19 @@ impl PlanView {
         screen
     }
 
-    /// The labelled lines below the steps, for a terminal.
-    fn short_facts(&self, usage: &Usage) -> Vec<Fact> {
-        let mut facts = Vec::from_iter(self.superseded_fact());
-        if let Some(account) = self.aws_account_fact() {
-            facts.push(account);
-        }
-        if let Some(capacity) = &usage.capacity {
-            facts.push(Fact::option("New size", capacity));
-        }
+    /// The labelled lines below the steps.
+    fn facts(&self, Detail { verbose, usage, .. }: &Detail) -> Vec<Text> {
+        let mut facts = Vec::from_iter(self.superseded.as_ref().map(|update| labelled("Cancels", update)));
+        facts.extend(self.aws_account());
+        facts.extend(usage.capacity.as_ref().map(|capacity| labelled("New size", capacity)));
         if self.has_work() {
-            facts.extend(self.details(false));
-            if !self.is_refused() {
-                facts.extend(self.impact(false));
-            }
+            facts.extend(self.details(*verbose));
+            facts.extend(self.write_pauses(*verbose));
+            facts.extend(self.time_out_of_service(*verbose));
+            facts.extend(self.notes.iter().map(|note| note.labelled.clone()));
+        }
+        if *verbose && let Some(digest) = &self.digest {
+            facts.push(labelled("Digest", digest));
         }
         facts
     }
@@ -103,17 +90,13 @@ impl PlanView {
         !self.steps.is_empty() && (verbose || !self.needs_a_fix())
     }
 
-    fn superseded_fact(&self) -> Option<Fact> {
-        Some(Fact::option("Cancels", self.superseded.as_ref()?))
-    }
-
-    fn aws_account_fact(&self) -> Option<Fact> {
+    fn aws_account(&self) -> Option<Text> {
         let is_account = |c: &&PlannedCheck| c.code == AWS_ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
         let check = self.checks.iter().find(is_account)?;
-        Some(Fact::new("AWS account", &check.found, &passed_line(check)))
+        Some(labelled("AWS account", &check.found))
     }
 
-    pub(super) fn headline(&self) -> String {
+    pub(super) fn headline(&self) -> Text {
         let Self { is_strict, awaited_node, .. } = self;
         let update = self.subject();
         let outlook = if !self.has_work() {
@@ -126,54 +109,28 @@ impl PlanView {
             "can start".to_owned()
         };
 
-        plain(&match self.verdict {
+        let not_ready = Tone::Bad.of("NOT READY");
+        match self.verdict {
             PlanVerdict::Refused if self.only_frozen() => {
-                format!("NOT READY: {update} would wait, because the cluster is frozen")
+                text!("{}: {update} would wait, because the cluster is frozen", not_ready)
             }
             PlanVerdict::Refused if self.only_lacks_node_access() => {
-                format!(
-                    "INCOMPLETE: this login cannot run {update}, or all of its checks; a standing worker has its own"
-                )
+                text!("INCOMPLETE: this login cannot run {update}, or all of its checks; a standing worker has its own")
             }
-            PlanVerdict::Refused => format!("NOT READY: {update} would be rejected"),
-            PlanVerdict::Ready => format!("READY: {update} {outlook}"),
-            _ if *is_strict => format!("NOT READY: {update} has warnings, and --strict accepts none"),
-            _ => format!("READY, with warnings: {update} {outlook}"),
-        })
+            PlanVerdict::Refused => text!("{}: {update} would be rejected", not_ready),
+            PlanVerdict::Ready => text!("{}: {update} {outlook}", Tone::Good.of("READY")),
+            _ if *is_strict => text!("{}: {update} has warnings, and --strict accepts none", not_ready),
+            _ => text!("{}, with warnings: {update} {outlook}", Tone::Good.of("READY")),
+        }
     }
 
-    /// The steps for a terminal, without the instances.
-    fn step_lines(&self, usage: &Usage) -> Screen {
+    fn step_lines(&self, Detail { verbose, is_brief, usage }: &Detail) -> Screen {
         let mut rows = Vec::new();
         for (index, step) in self.steps.iter().enumerate() {
-            rows.push(vec![
-                (index + 1).to_string(),
-                step.node.to_string(),
-                role_word(step.role).to_owned(),
-                step.change(false),
-                usage.by_node.get(&step.node).cloned().unwrap_or_default(),
-            ]);
-        }
-        Screen::of_lines(node_lines(&rows))
-    }
-
-    fn table(&self, verbose: bool) -> Screen {
-        let changed = if self.spec.expected_version().is_some() { "VERSION" } else { "TYPE" };
-        let mut titles = vec!["STEP", "NODE", "ROLE", "INSTANCE", changed];
-        if verbose {
-            titles.extend(["OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"]);
-        }
-
-        let mut rows = Vec::new();
-        for (index, step) in self.steps.iter().enumerate() {
-            let mut row = vec![
-                (index + 1).to_string(),
-                step.node.to_string(),
-                step.role.to_string(),
-                step.instance.to_string(),
-                step.change(verbose),
-            ];
-            if verbose {
+            let instance = if *is_brief && !verbose { String::new() } else { step.instance.to_string() };
+            let role = role_word(step.role).to_owned();
+            let mut row = vec![(index + 1).to_string(), step.node.to_string(), role, instance, step.change(*verbose)];
+            if *verbose {
                 let out_of_service = match &step.already {
                     Some(_) => "skipped".into(),
                     None if self.spec.disruption() == Disruption::None => "no".into(),
@@ -181,47 +138,41 @@ impl PlanView {
                 };
                 let zone = step.zone.clone().unwrap_or_else(|| "?".into());
                 row.extend([out_of_service, step.elections.to_string(), zone, step.address.to_string()]);
+            } else {
+                row.extend(usage.by_node.get(&step.node).cloned());
             }
-            rows.push(row);
+            rows.push(Vec::from_iter(row.into_iter().map(Text::from)));
         }
+        if !verbose {
+            return aligned("  ", &rows).into();
+        }
+
+        let changed = if self.spec.expected_version().is_some() { "VERSION" } else { "TYPE" };
+        let titles = ["STEP", "NODE", "ROLE", "INSTANCE", changed, "OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"];
         Screen::of_table(&titles, rows)
     }
 
-    /// The lines on leader elections and the time out of service.
-    pub(super) fn impact(&self, verbose: bool) -> impl Iterator<Item = Fact> {
-        let elections = self.write_pauses(verbose);
-        let out_of_service = self.time_out_of_service(verbose);
-        elections.into_iter().chain(out_of_service).chain(self.notes.clone())
-    }
-
-    fn write_pauses(&self, verbose: bool) -> Option<Fact> {
+    fn write_pauses(&self, verbose: bool) -> Option<Text> {
         if self.spec.spec().canary.is_some() {
             return Some(super::canary::planned_elections());
         }
 
-        let writes = |text: &str, sentence: &str| Some(Fact::new("Writes", text, sentence));
-        match self.elections {
-            0 if verbose => writes("do not pause", "No leader election is planned."),
-            0 => None,
-            1 => writes("pause once, for a few seconds", "One leader election pauses writes for a few seconds."),
-            n => writes(
-                &format!("pause {n} times, for a few seconds each"),
-                &format!("{n} leader elections pause writes for a few seconds each."),
-            ),
-        }
+        let text = match self.elections {
+            0 if verbose => "do not pause".to_owned(),
+            0 => return None,
+            1 => "pause once, for a few seconds".to_owned(),
+            n => format!("pause {n} times, for a few seconds each"),
+        };
+        Some(labelled("Writes", text))
     }
 
-    fn time_out_of_service(&self, verbose: bool) -> Option<Fact> {
-        let nodes = |text: &str, sentence: &str| Some(Fact::new("Nodes", text, sentence));
+    pub(super) fn time_out_of_service(&self, verbose: bool) -> Option<Text> {
         if self.spec.disruption() == Disruption::None {
-            return nodes("all stay in service", "Every node stays in service.");
+            return Some(labelled("Nodes", "all stay in service"));
         }
         if self.exposure_seconds.is_some() {
             let total = approximate_duration(self.exposure_seconds);
-            return nodes(
-                &format!("are out of service one at a time, for {total} in total"),
-                &format!("One node at a time is out of service, for {total} in total."),
-            );
+            return Some(labelled("Nodes", format!("are out of service one at a time, for {total} in total")));
         }
 
         let is_unknown = |c: &&PlannedCheck| c.code == reason::EXPOSURE && c.outcome == Some(CheckOutcome::Unknown);
@@ -229,10 +180,7 @@ impl PlanView {
         if !verbose && cause.starts_with(NO_HISTORY) {
             return None;
         }
-        nodes(
-            &format!("are out of service for an unknown time: {cause}"),
-            &format!("The time out of service cannot be estimated: {cause}."),
-        )
+        Some(labelled("Nodes", format!("are out of service for an unknown time: {cause}")))
     }
 }
 
@@ -243,12 +191,12 @@ impl PlannedStep {
             Some(version) => (self.from_version.as_deref().unwrap_or("unknown"), version.as_str()),
             None => (self.from_type.as_str(), self.to_type.as_str()),
         };
-        plain(&match &self.already {
+        match &self.already {
             Some(why) if verbose => format!("{from} ({why})"),
             Some(_) => format!("{from} (skipped)"),
             None if from == to => from.to_owned(),
             None => format!("{from} → {to}"),
-        })
+        }
     }
 }
 

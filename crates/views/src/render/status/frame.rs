@@ -9,7 +9,7 @@ use crate::advice::notices::notice::{Notice, Severity};
 use crate::advice::status::UpdateStatus;
 use crate::domain::reason;
 use crate::text::codes::{is_of_the_cluster, outlasts_its_update};
-use crate::text::screen::{Form, Screen};
+use crate::text::screen::Screen;
 
 /// Whether a screen ends with what to do. A question takes the place of the steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,23 +33,24 @@ pub(super) enum Slot {
 
 impl UpdateStatus {
     /// The slots in their order. Empty ones print nothing.
-    pub fn frame(&self, form: Form, steps: Steps) -> Screen {
-        let cause = self.cause_slot(form);
-        let mut summary = self.heading(form);
+    pub fn frame(&self, steps: Steps) -> Screen {
+        let cause = self.cause_slot();
+        let mut summary = self.heading();
         summary.append(cause.screen);
         let mut now = self.now_slot(cause.reported_down);
-        let next = if steps == Steps::Shown { self.next_slot() } else { Screen::default() };
+        let next =
+            if steps == Steps::Shown && self.audience.takes_advice() { self.next_slot() } else { Screen::default() };
 
         let paragraphs = if self.has_an_unrelated_outage() {
-            vec![now, summary, self.nodes_slot(form), self.notes_slot(form), next]
+            vec![now, summary, self.nodes_slot(), self.notes_slot(), next]
         } else {
-            now.append(self.notes_slot(form));
-            vec![summary, self.nodes_slot(form), now, next]
+            now.append(self.notes_slot());
+            vec![summary, self.nodes_slot(), now, next]
         };
 
         let mut screen = Screen::default();
-        for paragraph in paragraphs.into_iter().filter(|paragraph| !paragraph.blocks().is_empty()) {
-            if !screen.blocks().is_empty() {
+        for paragraph in paragraphs.into_iter().filter(|paragraph| !paragraph.is_empty()) {
+            if !screen.is_empty() {
                 screen.push("");
             }
             screen.append(paragraph);
@@ -90,6 +91,6 @@ impl UpdateStatus {
 
 impl fmt::Display for UpdateStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.frame(Form::Full, Steps::Shown).fmt(f)
+        self.frame(Steps::Shown).fmt(f)
     }
 }

@@ -3,14 +3,17 @@
 use crate::advice::status::UpdateStatus;
 use crate::event::window::date;
 use crate::recorded::update_state::UpdateState;
+use crate::text;
+use crate::text::line::{Text, Tone};
 use crate::text::operation::{options, request_options};
-use crate::text::screen::{Form, Screen, Text, ago};
+use crate::text::screen::{Screen, ago};
 use crate::text::short_seconds;
+use crate::text::suggestion::Suggestion;
 use crate::update::admission::overwrite_code;
 
 impl UpdateStatus {
     /// The state and the request, and who made that request. A pipe also gets the counts, the options and the worker.
-    pub fn heading(&self, form: Form) -> Screen {
+    pub fn heading(&self) -> Screen {
         let progress = &self.progress;
         let mut screen = Screen::of_lines([self.headline()]);
         screen.push_all(self.requested_by());
@@ -19,16 +22,16 @@ impl UpdateStatus {
         let booked = self.short.booked.as_ref();
         let mut options = progress.spec.as_ref().map(options).unwrap_or_default();
         options.extend(booked.map(request_options).unwrap_or_default());
-        if !options.is_empty() && (form == Form::Full || booked.is_some()) {
+        if !options.is_empty() && (!self.audience.is_brief || booked.is_some()) {
             screen.push(format!("options: {}", options.join(", ")));
         }
         if let Some(request) = booked
             && self.start_time().is_some()
             && !self.status.notices.iter().any(|notice| notice.code == overwrite_code(request).as_str())
         {
-            screen.push(format!("to move it: esdb-rollout start --supersede {} --not-before TIME", progress.update));
+            screen.push(text!("to move it: {}", Suggestion::Move(progress.update)));
         }
-        if form == Form::Short {
+        if self.audience.is_brief {
             return screen;
         }
 
@@ -48,9 +51,12 @@ impl UpdateStatus {
 
     fn headline(&self) -> Text {
         let progress = &self.progress;
-        let mut line = format!("{}: {}", self.heading_word(), progress.subject());
-        line[..1].make_ascii_uppercase();
+        let mut state = self.heading_word().to_owned();
+        state[..1].make_ascii_uppercase();
+        let state =
+            if self.heading_word() == progress.state_word() { progress.toned(&state) } else { Tone::Bad.of(&state) };
 
+        let mut line = progress.subject();
         if !progress.is_unfinished() && progress.seconds > 0.0 {
             line.push_str(&format!(", after {}", short_seconds(progress.seconds)));
         } else if progress.is_rolling_back() {
@@ -59,10 +65,7 @@ impl UpdateStatus {
             line.push_str(", cancelling");
         }
 
-        Text::from(line + &progress.other_types_text() + &progress.time_left())
-            .then(" (")
-            .then(Text::id(progress.update))
-            .then(")")
+        text!("{}: {line}{}{} ({})", state, progress.other_types_text(), progress.time_left(), progress.update)
     }
 
     fn taken_over_by(&self) -> Option<Text> {

@@ -5,18 +5,19 @@ use std::time::Duration;
 use super::nodes::Columns;
 use crate::advice::notices::notice::Severity;
 use crate::advice::status::UpdateStatus;
-use crate::advice::steps;
-use crate::domain::reason::OUTAGE;
+use crate::domain::reason::{CANARY_PASSED, CANARY_UNDECIDED, OUTAGE};
 use crate::domain::words::count;
 use crate::recorded::update_state::UpdateState;
-use crate::text::screen::{Form, Screen, Text};
+use crate::recorded::why::Why;
+use crate::text::line::Text;
+use crate::text::screen::Screen;
 use crate::text::short_seconds;
 
 /// What the process that shows the display knows beyond the stream.
 #[derive(Default)]
 pub struct LiveFacts {
     /// Says that the event store cannot be read.
-    pub silence: Option<String>,
+    pub silence: Option<Text>,
     /// The rest of the wait after a takeover by this process.
     pub continues_in: Duration,
     /// Whether this process has paused the update only to bring its node back.
@@ -32,11 +33,11 @@ impl UpdateStatus {
         screen.push_all(self.node_lines_with(Columns::Steady));
         screen.push_all(self.leader_line());
 
-        screen.push_all(live.silence.as_deref());
+        screen.push_all(&live.silence);
         screen.push_all(progress.task_failure.as_ref().map(|failure| failure.message.as_str()));
         if self.problem().is_some() {
-            screen.push_all(self.problem_lines(Form::Short));
-            screen.push_all(steps::lines(&self.status.steps));
+            screen.push_all(self.problem_lines());
+            screen.push_all(self.lines_of(&self.status.steps));
         } else {
             screen.push_all(self.wait_lines());
         }
@@ -46,13 +47,14 @@ impl UpdateStatus {
                 Severity::Alert => self.problem().is_none(),
                 Severity::Warning => true,
                 // The others can wait for the final status.
-                Severity::Info => notice.code == OUTAGE || notice.code.starts_with("canary"),
+                Severity::Info => notice.code == OUTAGE || [CANARY_PASSED, CANARY_UNDECIDED].contains(&&*notice.code),
             };
             if is_shown {
-                screen.push(notice.advice(self.status.at));
+                let at = self.status.at;
+                screen.push(if self.audience.takes_advice() { notice.advice(at) } else { notice.line(at) });
             }
         }
-        screen.push_all(progress.writes_warning.as_ref().map(|warning| format!("WARNING: {warning}")));
+        screen.push_all(progress.writes_warning.as_ref().map(Text::warning));
         screen
     }
 
@@ -70,16 +72,15 @@ impl UpdateStatus {
 
     fn wait_lines(&self) -> Vec<Text> {
         let Some(why) = &self.progress.waiting else { return Vec::new() };
+        let remedy = if self.audience.takes_advice() { why.remedy.clone() } else { None };
         if why.quotes_a_pause() {
-            let mut lines = vec![why.text()];
-            lines.extend(why.remedy.as_deref().map(Text::from));
-            lines
+            [why.sentence()].into_iter().chain(remedy).collect()
         } else if !self.progress.is_wait_routine() {
-            vec![why.progress().into()]
+            vec![Why { remedy, ..why.clone() }.progress()]
         } else if let Some(other) = &self.progress.other_type {
             vec![other.what_follows().into()]
         } else {
-            vec![why.text()]
+            vec![why.sentence()]
         }
     }
 

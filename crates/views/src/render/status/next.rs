@@ -2,8 +2,12 @@
 
 use crate::advice::status::UpdateStatus;
 use crate::advice::steps::{self, Step};
-use crate::text::codes::is_of_the_cluster;
+use crate::render::cluster::for_an_operator;
+use crate::text;
+use crate::text::codes::{is_of_a_request, is_of_the_cluster};
+use crate::text::line::Text;
 use crate::text::screen::Screen;
+use crate::text::suggestion::Suggestion;
 
 impl UpdateStatus {
     pub(super) fn next_slot(&self) -> Screen {
@@ -14,27 +18,31 @@ impl UpdateStatus {
         match self.steps_of_another {
             // The steps of an update that is not planned yet follow the other's in one list.
             Some(other) if !own.is_empty() || !self.progress.nodes.is_empty() => {
-                screen.push(format!("For update {other}:"));
+                screen.push(text!("For update {}:", other));
                 screen.push_all(self.step_lines());
                 screen.push_all((!own.is_empty()).then(|| "For this update:".to_owned()));
-                screen.push_all(steps::lines(&own));
+                screen.push_all(self.lines_of(&own));
             }
             Some(_) | None => {
-                screen.push_all(steps::lines(&[&self.status.steps[..], &own].concat()));
+                screen.push_all(self.lines_of(&[&self.status.steps[..], &own].concat()));
                 screen.push_all(self.if_killed.clone());
             }
         }
-        if !self.is_read_only {
-            screen.push_all(self.withdrawal().map(|command| format!("Or: to withdraw it: {command}")));
+        if !self.audience.is_read_only {
+            screen.push_all(self.withdrawal().map(|command| text!("Or: to withdraw it: {}", command)));
         }
         screen
     }
 
     /// One line for each step of the cluster and the unfinished update.
-    pub fn step_lines(&self) -> Vec<String> {
-        let mut lines = steps::lines(&self.status.steps);
+    pub fn step_lines(&self) -> Vec<Text> {
+        let mut lines = self.lines_of(&self.status.steps);
         lines.extend(self.if_killed.clone());
         lines
+    }
+
+    pub(super) fn lines_of(&self, steps: &[Step]) -> Vec<Text> {
+        if self.audience.takes_advice() { steps::lines(steps, &self.audience) } else { Vec::new() }
     }
 
     /// The remedy of a wait that is no problem, unless the steps replace it.
@@ -43,11 +51,18 @@ impl UpdateStatus {
         if self.own_problem().is_some() || is_of_the_cluster(&waiting.code) || self.is_wait_in_steps() {
             return None;
         }
-        waiting.remedy.as_ref().map(Step::remedy)
+
+        let remedy = waiting.remedy.as_ref()?;
+        let needs_write_access = self.awaits_its_first_worker() || is_of_a_request(&waiting.code);
+        Some(Step::remedy(if self.audience.is_read_only && needs_write_access {
+            for_an_operator(remedy)
+        } else {
+            remedy.clone()
+        }))
     }
 
     /// The command that withdraws the request, while no worker has picked it up.
-    pub(super) fn withdrawal(&self) -> Option<String> {
-        self.awaits_its_first_worker().then(|| format!("esdb-rollout cancel {}", self.progress.update))
+    pub(super) fn withdrawal(&self) -> Option<Text> {
+        self.awaits_its_first_worker().then(|| Suggestion::Cancel(self.progress.update).into())
     }
 }

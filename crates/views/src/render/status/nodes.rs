@@ -5,7 +5,9 @@ use crate::event::{NodeResult, Role};
 use crate::observed::members::Member;
 use crate::recorded::update_state::UpdateState;
 use crate::summary::progress::NodeProgress;
-use crate::text::screen::{Form, Screen};
+use crate::text;
+use crate::text::line::{Text, Tone};
+use crate::text::screen::Screen;
 use crate::text::{role_word, screen, short_seconds};
 
 /// The width of a node's time in the live display, which fits `59m59s`.
@@ -24,77 +26,64 @@ pub(super) enum Columns {
 }
 
 impl UpdateStatus {
-    /// A terminal gets one indented line for each node: a mark for its result, its role, its types, its time and its
-    /// phase. A pipe gets a table with titles.
-    pub(super) fn nodes_slot(&self, form: Form) -> Screen {
-        if form == Form::Full && !self.progress.nodes.is_empty() {
-            return self.node_table();
-        }
-
+    /// One indented line for each node: a mark for its result, its role, its types, its time and its phase.
+    pub(super) fn nodes_slot(&self) -> Screen {
         // The plan's roles explain the order. The present ones matter only while the update can still act on them.
         let has_present_roles = self.progress.is_unfinished() && !self.polled_members().is_empty();
         let columns = if has_present_roles { Columns::PresentRoles } else { Columns::PlannedRoles };
         Screen::of_lines(self.node_lines_with(columns))
     }
 
-    fn node_table(&self) -> Screen {
-        let members = self.polled_members();
-        let row = |node: &NodeProgress| {
-            let role = match members.iter().find(|member| member.address == node.address) {
-                Some(member) => member.summary(self.status.at),
-                None if members.is_empty() => node.role_at_selection.unwrap_or(node.planned_role).to_string(),
-                None => "no member".to_owned(),
-            };
-            let NodeProgress { from_type, to_type, .. } = node;
-            let types = if from_type == to_type { from_type.to_string() } else { format!("{from_type} → {to_type}") };
-            let phase = match &node.left_in {
-                Some(left) => format!("{}: {left}", node.phase),
-                None => node.standing().to_owned(),
-            };
-            vec![node.name.to_string(), role, types, node.instance_type.to_string(), phase, time_cell(node)]
-        };
-
-        let role = if members.is_empty() { "ROLE BEFORE" } else { "NOW" };
-        let recorded_type = if self.progress.is_unfinished() { "RECORDED" } else { "LEFT AS" };
-        Screen::of_table(
-            &["NODE", role, "TYPE", recorded_type, "PHASE", "TIME"],
-            self.progress.shown_nodes().iter().map(row),
-        )
-    }
-
-    pub(super) fn node_lines_with(&self, columns: Columns) -> Vec<String> {
+    pub(super) fn node_lines_with(&self, columns: Columns) -> Vec<Text> {
         let nodes = self.progress.shown_nodes();
-        screen::node_lines(&Vec::from_iter(nodes.iter().map(|node| self.node_cells(node, columns))))
+        screen::aligned("  ", &Vec::from_iter(nodes.iter().map(|node| self.node_cells(node, columns))))
     }
 
-    fn node_cells(&self, node: &NodeProgress, columns: Columns) -> Vec<String> {
+    fn node_cells(&self, node: &NodeProgress, columns: Columns) -> Vec<Text> {
         let mark = if self.has_succeeded(node) {
-            '✓'
+            Tone::Good.of("✓")
         } else if node.result != NodeResult::Pending {
-            '✗'
+            Tone::Bad.of("✗")
         } else if self.progress.current.as_ref() == Some(&node.name) {
-            '▶'
+            Tone::Waiting.of("▶")
         } else {
-            '·'
+            "·".into()
         };
 
         let time = time_cell(node);
 
-        let mut phase = match &node.left_in {
+        let phase = match &node.left_in {
             Some(left) => format!("{}: {left}", node.phase),
+            None if !self.audience.is_brief && columns != Columns::Steady => node.standing().to_owned(),
+            // A terminal has the mark.
             None if ["updated", "not started"].contains(&node.phase.as_str()) => String::new(),
             None => node.phase.clone(),
         };
         let (role, condition) = self.role_and_condition(node, columns);
-        if let Some(condition) = condition {
-            phase = if phase.is_empty() { condition } else { format!("{phase}, {condition}") };
-        }
+        let phase = if phase.is_empty() { None } else { Some(Text::from(phase)) };
+        let phase = Text::join(phase.into_iter().chain(condition.map(|condition| Tone::Bad.of(&condition))), ", ");
 
         let (role, time) = match columns {
             Columns::Steady => (format!("{role:width$}", width = EX_LEADER.len()), format!("{time:>TIME_WIDTH$}")),
             Columns::PlannedRoles | Columns::PresentRoles => (role, time),
         };
-        vec![format!("{mark} {}", node.name), role, self.types_cell(node), time, phase]
+        let present =
+            if columns == Columns::PlannedRoles && !self.audience.is_brief { self.present_role(node) } else { None };
+        vec![
+            text!("{} {}", mark, node.name.as_str()),
+            role.into(),
+            present.unwrap_or_default(),
+            self.types_cell(node).into(),
+            time.into(),
+            phase,
+        ]
+    }
+
+    /// What a poll has found, for a row that has the plan's role.
+    fn present_role(&self, node: &NodeProgress) -> Option<Text> {
+        let member = self.polled_members().iter().find(|member| member.address == node.address);
+        let role = member.and_then(Member::role_word).map(str::to_owned).or_else(|| self.polled_condition(node))?;
+        Some(text!("now {role}"))
     }
 
     fn has_succeeded(&self, node: &NodeProgress) -> bool {
@@ -117,6 +106,8 @@ impl UpdateStatus {
             format!("{} → {}", node.from_type, node.instance_type)
         } else if is_due && node.from_type != node.to_type {
             format!("{} → {}", node.from_type, node.to_type)
+        } else if node.instance_type != node.to_type && !self.audience.is_brief {
+            format!("{}, not {}", node.instance_type, node.to_type)
         } else {
             node.instance_type.to_string()
         }

@@ -7,9 +7,11 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::observed::members::Member;
 use crate::summary::progress::NodeProgress;
+use crate::text;
 use crate::text::codes::{is_of_the_cluster, outlasts_its_update};
+use crate::text::line::{Text, Tone};
 use crate::text::names;
-use crate::text::screen::{Screen, Text};
+use crate::text::screen::Screen;
 
 impl UpdateStatus {
     /// The members as they are now. Empty unless one has responded to a poll.
@@ -24,9 +26,9 @@ impl UpdateStatus {
         let (unwatched, notices): (Vec<_>, Vec<_>) = self.notices_in(Slot::Now).partition(is_unwatched);
 
         let mut screen = Screen::of_lines(self.cluster_line(!unwatched.is_empty()));
-        for (notice, line) in notices.iter().zip(self.status.notice_lines(notices.iter().copied())) {
+        for (notice, line) in notices.iter().zip(self.notice_lines(notices.iter().copied())) {
             screen.push(match self.steps_of_another {
-                Some(other) if !outlasts_its_update(&notice.code) => Text::from(format!("update {other}: ")).then(line),
+                Some(other) if !outlasts_its_update(&notice.code) => text!("update {}: {}", other, line),
                 Some(_) | None => line,
             });
         }
@@ -38,12 +40,14 @@ impl UpdateStatus {
             screen.push_all(self.down_nodes().filter(|node| !is_reported(node)).map(|node| self.down_line(node)));
         } else if self.down_nodes().next().is_some() {
             let nodes = Vec::from_iter(self.down_nodes().cloned());
-            screen.push(format!("NOT RUNNING: {}, when the update ended", names(&nodes)));
+            screen.push(text!("{}: {}, when the update ended", Tone::Bad.of("NOT RUNNING"), names(&nodes)));
         }
 
         let known = self.stranded_nodes().into_iter().filter(|node| node.instance.is_known());
         screen.push_all(known.map(|node| format!("instance of {}: {}", node.name, node.instance)));
-        screen.push_all(self.remedies_for_nodes_left_down());
+        if self.audience.takes_advice() {
+            screen.push_all(self.remedies_for_nodes_left_down());
+        }
         screen
     }
 
@@ -107,7 +111,7 @@ impl UpdateStatus {
     }
 
     /// How to bring back the nodes that an ended update has left down, unless the poll shows that to be obsolete.
-    fn remedies_for_nodes_left_down(&self) -> Vec<String> {
+    fn remedies_for_nodes_left_down(&self) -> Vec<Text> {
         let status = &self.status;
         let mut lines = Vec::new();
         for absence in &self.absences {
@@ -117,7 +121,7 @@ impl UpdateStatus {
                 continue;
             }
             if let Some(remedy) = &absence.remedy {
-                lines.push(format!("{}: {remedy}", absence.node));
+                lines.push(text!("{}: {}", absence.node.as_str(), remedy));
             }
         }
         lines

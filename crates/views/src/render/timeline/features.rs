@@ -14,9 +14,12 @@ use crate::recorded::drift::tools;
 use crate::text::operation::{options, run_name, with_arguments};
 use crate::text::short_seconds;
 use crate::update::History;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 
 /// The details for a feature's event.
-pub(super) fn essence(event: &Event) -> String {
+pub(super) fn essence(event: &Event, zone: &TimeZone) -> String {
+    let time = |at: Timestamp| at.to_zoned_datetime(zone.clone()).strftime("%T").to_string();
     match event {
         Event::HookStarted(e) => with_attempt(e.attempt, hook(e.hook, &e.command)),
         Event::HookEnded(e) => hook_ended(e),
@@ -91,7 +94,7 @@ pub(super) fn essence(event: &Event) -> String {
             format!("WARNING: {}", group(&e.group, "resumed outside this update:", &e.processes))
         }
         Event::GroupSuspensionRestored(e) => {
-            let at = e.called_at.strftime("%T");
+            let at = time(e.called_at);
             let result = outcome(e.outcome);
             group(
                 &e.group,
@@ -110,15 +113,15 @@ pub(super) fn essence(event: &Event) -> String {
             // An instance that EC2 does not describe may be one that the update has stopped and given up.
             let instance = optional(&e.instance_state, |state| format!("not by this update, its instance is {state}"));
             let how = if e.flapping { "keeps going DOWN" } else { "DOWN" };
-            join([format!("WARNING: {how} since {}", e.since.strftime("%T")), instance])
+            join([format!("WARNING: {how} since {}", time(e.since)), instance])
         }
         Event::ReplicaLeftOut(e) if e.skipped => format!("it is {}, and is skipped", e.condition()),
         Event::ReplicaLeftOut(_) => "it is down, and the update continues without it".to_owned(),
-        Event::MemberUp(e) => format!("up since {}", e.until.strftime("%T")),
+        Event::MemberUp(e) => format!("up since {}", time(e.until)),
         Event::QuorumLost(e) => {
-            format!("WARNING: NO QUORUM since {}; down: {}", e.since.strftime("%T"), crate::text::names(&e.nodes))
+            format!("WARNING: NO QUORUM since {}; down: {}", time(e.since), crate::text::names(&e.nodes))
         }
-        Event::QuorumRestored(e) => format!("a majority has had a leader since {}", e.until.strftime("%T")),
+        Event::QuorumRestored(e) => format!("a majority has had a leader since {}", time(e.until)),
         // `super::essence` has the other events.
         _ => String::new(),
     }

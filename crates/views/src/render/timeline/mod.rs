@@ -4,6 +4,7 @@ mod features;
 
 use std::fmt;
 
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::domain::catch_up::DataKept;
@@ -15,10 +16,13 @@ use crate::lifecycle::state::{Body, Recorded};
 use crate::recorded::old_streams::ec2_message_by_text;
 use crate::recorded::origins;
 use crate::recorded::why::Why;
+use crate::text;
 use crate::text::attribution::Attribution;
+use crate::text::audience::Audience;
 use crate::text::gate::gate_name;
+use crate::text::line::Text;
 use crate::text::operation::{change_noun, options, preposition, request_options};
-use crate::text::screen::{Form, Screen, Text};
+use crate::text::screen::Screen;
 use crate::text::{names, plain, short_seconds};
 use crate::update::{History, describe_foreign_change};
 
@@ -41,18 +45,18 @@ impl Line {
     /// The row for an event of `history`, in a log. It has an origin only where that does not confirm a name.
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
         let who = origins::of_event(recorded, history.recorded()).and_then(Attribution::if_different);
-        Self::naming(who, recorded, history)
+        Self::naming(who, recorded, history, &TimeZone::UTC)
     }
 
     /// The row for an event of `history`, with the whole origin if the event should have one.
-    pub fn with_origin(recorded: &Recorded, history: &History) -> Self {
+    pub fn with_origin(recorded: &Recorded, history: &History, zone: &TimeZone) -> Self {
         let attribution = origins::of_event(recorded, history.recorded());
         let is_command = recorded.event().is_some_and(|event| event.kind() == Kind::Command);
         if is_command {
-            return Self::naming(attribution.map(Attribution::full), recorded, history);
+            return Self::naming(attribution.map(Attribution::full), recorded, history, zone);
         }
 
-        let mut line = Self::naming(attribution.and_then(Attribution::if_unconfirmed), recorded, history);
+        let mut line = Self::naming(attribution.and_then(Attribution::if_unconfirmed), recorded, history, zone);
         let writer = Attribution { by: None, origin: recorded.origin.as_deref() };
         match &recorded.body {
             Body::Event(event) if matches!(**event, Event::WorkerAssigned(_)) => {
@@ -67,11 +71,11 @@ impl Line {
     }
 
     /// The row, with `who` instead of the event's `by`.
-    fn naming(who: Option<String>, recorded: &Recorded, history: &History) -> Self {
+    fn naming(who: Option<String>, recorded: &Recorded, history: &History, zone: &TimeZone) -> Self {
         let (type_name, node, essence) = match &recorded.body {
             Body::Event(event) => {
                 let renamed = who.map(|who| with_by(event, who));
-                let essence = essence_in_history(recorded.revision, renamed.as_ref().unwrap_or(event), history);
+                let essence = essence_in_history(recorded.revision, renamed.as_ref().unwrap_or(event), history, zone);
                 (event.type_name().to_owned(), event.node().cloned(), essence)
             }
             Body::Unreadable { type_name, problem } => (type_name.clone(), None, format!("unreadable: {problem}")),
@@ -82,27 +86,11 @@ impl Line {
         Self { at: recorded.at, revision: recorded.revision, type_name, node, essence }
     }
 
-    /// The table cells: time, revision, type, node and details.
-    pub fn cells(&self) -> Vec<String> {
-        vec![
-            self.at.strftime("%Y-%m-%d %H:%M:%SZ").to_string(),
-            self.revision.to_string(),
-            self.type_name.clone(),
-            self.node.as_ref().map(ToString::to_string).unwrap_or_default(),
-            self.essence.clone(),
-        ]
-    }
-
     /// The columns before the details, in a log.
     fn prefix(&self) -> String {
         let at = self.at.strftime("%H:%M:%SZ");
         let node = self.node.as_ref().map_or("", NodeName::as_str);
         format!("{at}  {:>4}  {:<28}  {node:<10}  ", self.revision.0, self.type_name)
-    }
-
-    /// The column headers for [`Line::cells`].
-    pub fn titles() -> Vec<String> {
-        TITLES.map(String::from).to_vec()
     }
 }
 
@@ -125,8 +113,6 @@ fn with_by(event: &Event, who: String) -> Event {
     event
 }
 
-const TITLES: [&str; 5] = ["TIME", "REVISION", "TYPE", "NODE", "DETAILS"];
-
 /// An event's details, which are a user's words if the event is a command, repeats one, or has an origin.
 fn details(line: &Line, recorded: &Recorded) -> Text {
     let is_quoted = match &recorded.body {
@@ -146,7 +132,7 @@ fn details(line: &Line, recorded: &Recorded) -> Text {
         },
         Body::Unreadable { .. } | Body::Newer { .. } => false,
     };
-    if is_quoted || recorded.origin.is_some() { Text::quoted(&line.essence) } else { line.essence.as_str().into() }
+    if is_quoted || recorded.origin.is_some() { Text::quoted(&line.essence) } else { Text::stored(&line.essence) }
 }
 
 /// An event as a line of a log, like the `Display` of its [`Line`].
@@ -159,47 +145,47 @@ pub fn log_line(recorded: &Recorded, history: &History) -> Text {
     }
 }
 
-/// Every event of an update. A terminal gets the times of `zone`, each date once, and no revisions.
-pub fn screen(history: &History, form: Form, zone: &TimeZone) -> Screen {
-    if form == Form::Full {
-        return Screen::of_table(&TITLES, history.recorded().iter().map(|recorded| full_row(recorded, history)));
+/// Every event of an update. A terminal gets no revisions.
+pub fn screen(history: &History, audience: &Audience) -> Screen {
+    let mut titles = vec!["TIME", "NODE", "EVENT"];
+    if !audience.is_brief {
+        titles.insert(1, "REVISION");
+    }
+    let rows = history.recorded().iter().map(|recorded| (recorded.at, row(recorded, history, audience)));
+    dated_table(&titles, &Vec::from_iter(rows), audience)
+}
+
+/// A table whose first column is a time. A terminal gets each date once, above its rows.
+pub fn dated_table(titles: &[&str], rows: &[(Timestamp, Vec<Text>)], audience: &Audience) -> Screen {
+    let table = |rows: &[(Timestamp, Vec<Text>)], format| {
+        Screen::of_table(titles, rows.iter().map(|(at, cells)| [&[Text::time_as(*at, format)], &cells[..]].concat()))
+    };
+    if !audience.is_brief {
+        return table(rows, "%F %TZ");
     }
 
-    let date = |recorded: &Recorded| recorded.at.to_zoned_datetime(zone.clone()).strftime("%F %Z").to_string();
+    let date = |(at, _): &(Timestamp, _)| at.to_zoned_datetime(audience.zone()).strftime("%F %Z").to_string();
     let mut screen = Screen::default();
-    for day in history.recorded().chunk_by(|a, b| date(a) == date(b)) {
-        if let Some(first) = day.first() {
-            screen.push(date(first));
-        }
-        let rows = day.iter().map(|recorded| short_row(recorded, history, zone));
-        screen.append(Screen::of_table(&["TIME", "NODE", "EVENT"], rows));
+    for day in rows.chunk_by(|a, b| date(a) == date(b)) {
+        screen.push(date(&day[0]));
+        screen.append(table(day, "%T"));
     }
     screen
 }
 
-fn full_row(recorded: &Recorded, history: &History) -> Vec<Text> {
-    let line = Line::with_origin(recorded, history);
-    let mut cells = Vec::from_iter(line.cells().into_iter().map(Text::from));
-    // The last cell has the same details, but does not mark a user's words.
-    cells.pop();
-    cells.push(details(&line, recorded));
-    cells
-}
-
-fn short_row(recorded: &Recorded, history: &History, zone: &TimeZone) -> Vec<Text> {
-    let mut line = Line::with_origin(recorded, history);
+fn row(recorded: &Recorded, history: &History, audience: &Audience) -> Vec<Text> {
+    let mut line = Line::with_origin(recorded, history, &audience.zone());
     // A cluster's id lists its members' addresses, and can be wider than a terminal unless it wraps between them.
-    if let Body::Event(event) = &recorded.body
-        && let Event::UpdateAccepted(accepted) = &**event
+    if let Some(Event::UpdateAccepted(accepted)) = recorded.event()
+        && audience.is_brief
     {
         line.essence = line.essence.replace(&accepted.cluster_id, &accepted.cluster_id.replace(',', ", "));
     }
 
-    let time = Text::from(line.at.to_zoned_datetime(zone.clone()).strftime("%T").to_string());
     let node = Text::from(line.node.as_ref().map_or("", NodeName::as_str));
-    let details = details(&line, recorded);
     let separator = if line.essence.is_empty() { "" } else { ": " };
-    vec![time, node, Text::from(line.type_name + separator).then(details)]
+    let event = text!("{}{separator}{}", &line.type_name, details(&line, recorded));
+    if audience.is_brief { vec![node, event] } else { vec![line.revision.to_string().into(), node, event] }
 }
 
 /// Uses fixed column widths that fit almost every event, so that rows can be printed as they arrive.
@@ -284,17 +270,23 @@ fn recovery_start(used: bool) -> String {
     if used { "recovery start".into() } else { String::new() }
 }
 
-fn request(e: &UpdateRequested) -> String {
+fn request(e: &UpdateRequested, zone: &TimeZone) -> String {
     let spec = &e.spec;
     join([
         format!("{} {} {}", change_noun(spec), preposition(&spec.operation), e.cluster),
         optional(&e.target_instance_type, |t| format!("to {t}")),
         optional(&e.nodes, |nodes| format!("nodes {}", names(nodes))),
-        optional(&e.not_before, |start| format!("booked for {start:.0}")),
+        optional(&e.not_before, |start| format!("booked for {}", exact_time(*start, zone))),
         join(options(spec)),
         join(request_options(e)),
         by_and_why(&e.by, &e.why),
     ])
+}
+
+/// A time within an event's details.
+pub fn exact_time(at: Timestamp, zone: &TimeZone) -> String {
+    let format = if *zone == TimeZone::UTC { "%FT%TZ" } else { "%F %T %Z" };
+    at.to_zoned_datetime(zone.clone()).strftime(format).to_string()
 }
 
 fn caught_up(e: &CaughtUp) -> String {
@@ -314,7 +306,7 @@ fn end(what: String, seconds: f64, elections: u32, not_running: &[NodeName]) -> 
 }
 
 /// Like [`essence`], with what only the other events show.
-fn essence_in_history(revision: Revision, event: &Event, history: &History) -> String {
+fn essence_in_history(revision: Revision, event: &Event, history: &History, zone: &TimeZone) -> String {
     match event {
         Event::UpdateRequested(e) if revision != Revision(0) => {
             join([format!("another request for {}", e.cluster), by_and_why(&e.by, &e.why)])
@@ -326,21 +318,21 @@ fn essence_in_history(revision: Revision, event: &Event, history: &History) -> S
         Event::TaskEnded(e @ TaskEnded { result: Some(result), .. }) => {
             features::task_ended(e, result, features::declares_a_restart(revision, history))
         }
-        _ => essence(event),
+        _ => essence(event, zone),
     }
 }
 
 /// The details of a row: a short summary of the event, without its type and node.
-pub fn essence(event: &Event) -> String {
+pub fn essence(event: &Event, zone: &TimeZone) -> String {
     match event.low_priority_leader() {
-        Some(leader) => join([summary(event), features::low_priority(leader)]),
-        None => summary(event),
+        Some(leader) => join([summary(event, zone), features::low_priority(leader)]),
+        None => summary(event, zone),
     }
 }
 
-fn summary(event: &Event) -> String {
+fn summary(event: &Event, zone: &TimeZone) -> String {
     match event {
-        Event::UpdateRequested(e) => request(e),
+        Event::UpdateRequested(e) => request(e, zone),
         Event::PauseRequested(e) => by_and_why(&e.by, &e.why),
         Event::ResumeRequested(e) => by_and_why(&e.by, &e.why),
         Event::CancelRequested(e) => {
@@ -424,15 +416,15 @@ fn summary(event: &Event) -> String {
         Event::NodeUpdated(e) => format!("{} after {}", e.instance_type, short_seconds(e.seconds.total)),
         Event::NodeRolledBack(e) => format!("running as {}; {}: {}", e.instance_type, e.code, e.remedy),
         Event::NodeFailed(e) => format!("{}; {}: {}", e.left_in, e.code, e.remedy),
-        Event::StepDelayed(e) => Why::of_delay(e).what(),
+        Event::StepDelayed(e) => Why::of_delay(e).what().as_str().to_owned(),
         Event::WritesProbed(e) => features::writes_probed(e),
         Event::ApprovalAwaited(e) => format!("{}: {}", e.gate, e.detail),
         Event::UpdatePaused(e) => by_and_why(&e.by, &e.why),
         Event::UpdateResumed(e) => by_and_why(&e.by, &e.why),
         Event::UpdateParked(e @ UpdateParked { gate: Some(gate), .. }) => {
-            format!("at the {} gate: {}", gate_name(*gate), Why::of_parked(e).line())
+            format!("at the {} gate: {}", gate_name(*gate), Why::of_parked(e).line().as_str())
         }
-        Event::UpdateParked(e) => Why::of_parked(e).line(),
+        Event::UpdateParked(e) => Why::of_parked(e).line().as_str().to_owned(),
         Event::UpdateCompleted(e) => {
             let left = e.nodes.iter().filter_map(|n| n.left_in.as_ref().map(|left| format!("{} {left}", n.node)));
             end(join(left), e.seconds, e.elections, &e.not_running)
@@ -479,7 +471,7 @@ fn summary(event: &Event) -> String {
         | Event::MemberUp(_)
         | Event::ReplicaLeftOut(_)
         | Event::QuorumLost(_)
-        | Event::QuorumRestored(_) => features::essence(event),
+        | Event::QuorumRestored(_) => features::essence(event, zone),
     }
 }
 
@@ -574,7 +566,7 @@ mod tests {
             workloads: None,
         };
         assert_eq!(
-            essence(&failed.into()),
+            essence(&failed.into(), &TimeZone::UTC),
             "after 11m40s, 0 elections; NOT RUNNING: esdb-2; startFailed: start it by hand"
         );
     }

@@ -43,7 +43,7 @@ async fn result(rig: &Rig) -> Vec<String> {
                 let names = names_in(&notice.message).unwrap_or_else(|| panic!("no names in: {}", notice.message));
                 result.push(format!("{}: {names}", notice.code));
             }
-            "workloadsNotVerified" => result.push(notice.message.clone()),
+            "workloadsNotVerified" => result.push(notice.message.to_string()),
             _ => {}
         }
     }

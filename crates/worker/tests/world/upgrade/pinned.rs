@@ -8,9 +8,10 @@ use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::update::History;
-use esdb_rollout_views::screen::Form;
-use esdb_rollout_views::timeline;
+use esdb_rollout_views::screen::Screen;
+use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{LiveObservations, UpdateStatus};
+use jiff::tz::TimeZone;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
@@ -60,7 +61,13 @@ fn the_status_of_every_prefix_and_each_history_stay_the_same() {
                 );
             }
             assert_eq!(history.state().broken, None, "{release}/{file}");
-            hash.update(timeline::screen(&history, Form::Full, &jiff::tz::TimeZone::UTC).to_string());
+            let rows = history.recorded().iter().map(|recorded| {
+                let Line { at, revision, type_name, node, essence } =
+                    Line::with_origin(recorded, &history, &TimeZone::UTC);
+                let node = node.map(|node| node.to_string()).unwrap_or_default();
+                vec![at.strftime("%F %TZ").to_string(), revision.to_string(), type_name, node, essence]
+            });
+            hash.update(Screen::of_table(&["TIME", "REVISION", "TYPE", "NODE", "DETAILS"], rows).to_string());
         }
         hashes.insert(release, String::from_iter(hash.finalize()[..8].iter().map(|byte| format!("{byte:02x}"))));
     }

@@ -1,5 +1,7 @@
 //! `resume`, `approve` and `cancel` at a keyboard. Each appends at most one command to an unfinished update.
 
+use tokio::sync::Mutex;
+
 use super::recheck::changed_during_the_question;
 use super::{Control, Outcome, Question, Silence};
 use crate::app::failure::Failure;
@@ -7,21 +9,21 @@ use crate::app::follow_up::Resolved;
 use crate::app::steer::{SteeringCommand, approval};
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::client::Client;
 use crate::cli::commands::steer::{self, explain};
 use crate::cli::follow::response::update_ahead_warning;
 use crate::cli::output::print::note;
-use crate::cli::output::status::expect_offers;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::domain::ids::{Revision, UpdateId};
-use crate::domain::reason::FROZEN;
 use crate::event::ResumeRequested;
 use crate::lifecycle::state::State;
 use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::Meaning;
 use crate::views::frame::Steps;
-use crate::views::screen::{Form, Screen};
+use crate::views::screen::Screen;
 use crate::views::why::held_by_a_person;
+use crate::views::{Suggestion, text};
 
 /// What an answer to `resume` relies on.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,9 +47,8 @@ impl Course {
 impl Control<'_> {
     /// Records a command without a question, and offers to run the update.
     pub async fn steer(&self, update: UpdateId, command: SteeringCommand, answers: Option<u64>) -> Outcome {
-        let Self { asked, log, clock, .. } = *self;
-        let advice = steer::store(update, command, answers.map(Revision), asked.clone(), log, clock).await?;
-        Ok(self.offer(update, advice).await)
+        let affected = steer::store(update, command, answers.map(Revision), self.asked.clone(), self.client).await?;
+        Ok(self.offer(update, affected).await)
     }
 
     /// Shows an update that nothing runs, and asks whether to run it here. Only a pause needs a command, and that is
@@ -55,10 +56,13 @@ impl Control<'_> {
     pub async fn resume(&self, update: UpdateId) -> Outcome {
         // A script relies on the command being recorded.
         let may_be_a_script = !self.can_ask() || self.keyboard.leads_the_session();
-        let shown = self.resumption(Tracked::read(self.log, self.clock, update).await?);
+        let shown = self.resumption(self.client.read(update).await?);
         let course = Course::of(shown.subject.state());
         if may_be_a_script || self.cluster_to_run(&shown).await.is_none() {
-            return self.resume_without_question(&shown, may_be_a_script).await;
+            // Repeating this command would not run the update either.
+            let client = Client { out: &self.client.out.without_offers(), ..self.client };
+            let reader = Mutex::new(self.reader.lock().await.clone().read_by(&client.out.audience));
+            return Control { client, reader, ..*self }.resume_without_question(&shown, may_be_a_script).await;
         }
 
         let reader = self.read_after_expiry(&shown.subject).await;
@@ -83,9 +87,6 @@ impl Control<'_> {
     }
 
     async fn resume_without_question(&self, shown: &Resolved, may_be_a_script: bool) -> Outcome {
-        // Repeating this command would not run the update either.
-        expect_offers(false);
-
         let tracked = &shown.subject;
         if may_be_a_script {
             return self.steer(tracked.update, SteeringCommand::Resume, None).await;
@@ -106,12 +107,13 @@ impl Control<'_> {
     /// What the update waits for, if `resume` cannot change that.
     async fn obstacle(&self, tracked: &Tracked) -> Option<Failure> {
         if let Some(gate) = held_by_a_person(tracked.update, tracked.state(), tracked.history.recorded()) {
-            let refusal = Failure::usage(format!("nothing was changed: {}", gate.sentence()));
+            let refusal = Failure::usage(text!("nothing was changed: {}", gate.sentence()));
             return Some(refusal.with_remedy(gate.remedy.unwrap_or_default()));
         }
 
-        let warning = Box::pin(update_ahead_warning(tracked, self.log, self.clock)).await?;
-        Some(Failure::usage(format!("nothing was changed: the request cannot run yet\n{warning}")))
+        let mut screen = Screen::from("nothing was changed: the request cannot run yet");
+        screen.append(Box::pin(update_ahead_warning(tracked, self.client.log, self.client.clock)).await?);
+        Some(Failure::usage(screen))
     }
 
     /// What `resume` means if it runs the update.
@@ -127,29 +129,25 @@ impl Control<'_> {
 
     /// The screen of `status`, for a question. Its poll never prompts for credentials.
     async fn frame(&self, tracked: &Tracked, reader: &StatusReader) -> Screen {
-        let polls = self.polls();
-        let poll = async { polls.poll(tracked.cluster()?, tracked.members()).await };
-        let freezes = ActiveFreezes::read(tracked.cluster(), self.log, self.clock);
+        let poll = async { self.client.poll(tracked.cluster()?, tracked.members()).await };
+        let freezes = ActiveFreezes::read(tracked.cluster(), self.client.log, self.client.clock);
         let queued = async {
             let Some(cluster) = tracked.cluster() else { return Vec::new() };
-            queued_requests(self.log, self.clock, cluster, None, note).await
+            queued_requests(self.client.log, self.client.clock, cluster, None, note).await
         };
         let (poll, freezes, queued) = tokio::join!(poll, freezes, queued);
 
-        let mut account = reader.status(tracked, poll.as_ref(), self.clock);
+        let mut account = reader.status(tracked, poll.as_ref(), self.client.clock);
         account.status.add(queued);
-        if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
-            account.add_notes(freezes.lines(self.clock));
-        }
-        let mut screen = account.frame(Form::Short, Steps::Omitted);
+        freezes.add_to(&mut account, self.client.clock);
+        let mut screen = account.frame(Steps::Omitted);
         screen.push("");
         screen
     }
 
     /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
     pub async fn approve(&self, update: UpdateId) -> Outcome {
-        let Self { log, clock, .. } = *self;
-        let tracked = Tracked::read(log, clock, update).await?;
+        let tracked = self.client.read(update).await?;
         let Some(gate) = tracked.state().requested_approval().map(|awaited| awaited.revision) else {
             // It fails, and says why.
             return self.steer(update, SteeringCommand::Approve, None).await;
@@ -164,12 +162,15 @@ impl Control<'_> {
         let runs_here = self.cluster_to_run(&shown).await.is_some();
         let question = Question {
             // A missing worker would take the place of the gate as the cause.
-            screen: self.frame(&shown.subject, &StatusReader::default()).await,
+            screen: self.frame(&shown.subject, &self.client.reader()).await,
             shows_the_nodes: true,
             action: "Approve".to_owned(),
             runs_here,
             not_confirmed: Failure::usage("not confirmed, so nothing was approved"),
-            if_unanswered: Silence::Fail(format!("to approve: esdb-rollout approve {update} --answers {gate}")),
+            if_unanswered: Silence::Fail(text!(
+                "to approve: {}",
+                Suggestion::Approve { update, answers: gate, is_requested: false }
+            )),
         };
         self.ask_and_record(&shown, question, resolve).await
     }

@@ -4,18 +4,19 @@
 use super::{Accepted, Control, Outcome, Question, Silence, preview, risk};
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
+use crate::cli::client::Client;
 use crate::cli::commands::steer::follow_up::{RetryStage, carry_out, describe, resolve, start_without_waiting};
 use crate::cli::named::Selection;
-use crate::cli::output::print::{note, note_screen};
+use crate::cli::output::print::note;
 use crate::domain::ids::UpdateId;
 use crate::update::follow_up::{FollowUp, Instruction, Meaning, Verb};
-use crate::views::plain;
-use crate::views::screen::{Screen, Text};
+use crate::views::screen::Screen;
+use crate::views::{Suggestion, Text, plain, text};
 
 impl Control<'_> {
     pub async fn follow_up(&self, instruction: &Instruction, selection: &Selection<'_>) -> Outcome {
-        let Self { log, clock, .. } = *self;
-        let shown = resolve(instruction, &selection.clusters, log, clock).await?;
+        let Client { log, clock, .. } = self.client;
+        let shown = resolve(instruction, &selection.clusters, self.client).await?;
 
         if self.asks_first(instruction, &shown, selection) {
             let question = self.question(instruction, &shown, selection).await?;
@@ -39,13 +40,13 @@ impl Control<'_> {
             }
             if let Some(cluster) = self.cluster_to_run(&shown).await {
                 let update = self.record_to_run(&shown).await?;
-                note_request(update, &shown, follow_up);
+                self.client.note(describe_request(update, &shown, follow_up));
                 return Ok(Some(Accepted { update, cluster }));
             }
         }
 
-        let (update, advice) = carry_out(&shown, log, &self.polls()).await?;
-        Ok(self.offer(update, advice).await)
+        let (update, affected) = carry_out(&shown, self.client).await?;
+        Ok(self.offer(update, affected).await)
     }
 
     /// Whether the command needs an answer. `--yes` replaces any but that to a cancellation.
@@ -95,11 +96,11 @@ impl Control<'_> {
 
         let id = resolved.subject.update;
         let (action, remedy) = if resolved.resolution.only_cancels {
-            let subject = plain(&resolved.subject.progress(self.clock).subject());
-            ("Cancel it".to_owned(), format!("to cancel the {subject}: esdb-rollout cancel {id}"))
+            let subject = plain(&resolved.subject.progress(self.client.clock).subject());
+            ("Cancel it".to_owned(), text!("to cancel the {subject}: {}", Suggestion::Cancel(id)))
         } else {
             let options = if selection.has_id() { "--yes".to_owned() } else { format!("{id} --yes") };
-            (self.action(instruction, resolved, preview.has_refusals), format!("to skip the question, add `{options}`"))
+            (self.action(instruction, resolved, preview.has_refusals), text!("to skip the question, add `{options}`"))
         };
         let cause = if self.yes { "--yes does not confirm that" } else { "not confirmed" };
         Ok(Question {
@@ -116,7 +117,7 @@ impl Control<'_> {
         let verb = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
         let mut action = verb.to_owned();
         if let Some(name) = resolved.subject.cluster()
-            && self.config.clusters.len() > 1
+            && self.client.config.clusters.len() > 1
         {
             action += &format!(" {}", plain(name.as_str()));
         }
@@ -129,25 +130,24 @@ impl Control<'_> {
     /// Names the update that `--yes` would apply to, and returns the error that asks for its ID.
     fn refuse_without_an_id(&self, instruction: &Instruction, resolved: &Resolved, follow_up: &FollowUp) -> Failure {
         let subject = &resolved.subject;
-        let mut screen = Screen::of_lines([Text::from("Latest: ").then(preview::mention(subject, self.clock))]);
+        let mut screen = Screen::of_lines([Text::from("Latest: ").then(preview::mention(subject, self.client.clock))]);
         screen.push_all(resolved.caveat(follow_up));
-        note_screen(&screen);
+        self.client.note(screen);
 
-        let command = if matches!(instruction.verb, Verb::Retry(_)) { "retry" } else { "rollback" };
+        let command = if matches!(instruction.verb, Verb::Retry(_)) { Suggestion::Retry } else { Suggestion::Rollback };
         Failure::usage("--yes needs the ID of an update that has ended, so nothing was changed")
-            .with_remedy(format!("to see the plan: esdb-rollout {command} {}", subject.update))
+            .with_remedy(text!("to see the plan: {}", command(subject.update)))
     }
 }
 
 /// Describes a new update that `--yes` runs here, because no preview has.
-fn note_request(update: UpdateId, resolved: &Resolved, follow_up: &FollowUp) {
-    let headline = Text::from(format!("Requested: {} (", describe(follow_up))).then(Text::id(update)).then(")");
-    let mut screen = Screen::of_lines([headline]);
+fn describe_request(update: UpdateId, resolved: &Resolved, follow_up: &FollowUp) -> Screen {
+    let mut screen = Screen::from(text!("Requested: {} ({})", describe(follow_up), update));
     screen.push_all(resolved.caveat(follow_up));
     screen.push_all(resolved.missing_waivers(follow_up));
     if follow_up.request.not_before.is_some() {
         screen.append(start_without_waiting(resolved, follow_up, RetryStage::PickedUp(update)));
     }
     screen.push(risk(&resolved.subject));
-    note_screen(&screen);
+    screen
 }

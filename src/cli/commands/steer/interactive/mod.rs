@@ -18,27 +18,22 @@ use tokio::sync::Mutex;
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
-use crate::app::unfinished::{only_needs_to_end, recover_command, superseded_update};
+use crate::app::unfinished::{only_needs_to_end, superseded_update};
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::commands::steer::advice::Advice;
+use crate::cli::client::Client;
+use crate::cli::commands::steer::Affected;
 use crate::cli::commands::steer::follow_up::{carry_out, submit_follow_up};
-use crate::cli::commands::steer::headline;
 use crate::cli::output::keyboard::{Consent, Keyboard};
-use crate::cli::output::print::{note, note_screen};
-use crate::cli::output::status::run_command;
-use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::wire::Adapters;
-use crate::config::Config;
+use crate::cli::output::print::note;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::event::Event;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog};
 use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::Meaning;
 use crate::views::current_node::last_known;
-use crate::views::plain;
 use crate::views::screen::Screen;
+use crate::views::{Suggestion, Text, plain, text};
 
 /// An update that the user has agreed to run in this process. The command for it is stored.
 pub(crate) struct Accepted {
@@ -54,9 +49,7 @@ pub(crate) struct Control<'a> {
     /// Whether to do what a script would, and to accept the offer.
     pub yes: bool,
     pub asked: &'a ByAndWhy,
-    pub config: &'a Config,
-    pub log: &'a dyn EventLog,
-    pub clock: &'a dyn Clock,
+    pub client: Client<'a>,
     /// A new reader would take seconds to confirm a missing heartbeat again.
     pub reader: Mutex<StatusReader>,
 }
@@ -77,7 +70,7 @@ struct Question {
 /// What a command does if its question gets no answer.
 enum Silence {
     /// Fail as if it was declined, with this remedy.
-    Fail(String),
+    Fail(Text),
     /// Record the command, if there is one, without running the update. The text announces that.
     Record(&'static str),
 }
@@ -117,8 +110,7 @@ impl Control<'_> {
         let Some(cluster) = cluster else {
             // That check also fails if the event store was lost just now.
             if is_agreed_to_run
-                && let Err(failure) =
-                    Tracked::read(self.log, self.clock, current.subject.update).await.map_err(Failure::from)
+                && let Err(failure) = self.client.read(current.subject.update).await.map_err(Failure::from)
                 && let Some(accepted) = accept_without_the_store(&current, &failure)
             {
                 return Ok(Some(accepted));
@@ -126,16 +118,10 @@ impl Control<'_> {
             return self.record_only(&current).await;
         };
         let update = self.record_to_run(&current).await?;
-        if consent != Consent::Given
-            && let Meaning::Append(command) = &current.resolution.meaning
-        {
-            headline::show(&current.subject, command, self.clock);
+        if consent != Consent::Given && matches!(current.resolution.meaning, Meaning::Append(_)) {
+            note("the command is stored.");
         }
         Ok(self.run_if_agreed(consent, Accepted { update, cluster }, active).await)
-    }
-
-    pub fn polls(&self) -> ClusterPolls<'_> {
-        ClusterPolls { config: self.config, clients: Some(&Adapters), clock: self.clock }
     }
 
     /// Neither `--yes` nor pending input is an answer. Such input may be the rest of a pasted block.
@@ -149,7 +135,7 @@ impl Control<'_> {
             screen.push_all(node_left_down(active));
         }
         if !self.can_ask() {
-            note_screen(&screen);
+            self.client.note(screen);
             return Consent::Unanswered;
         }
 
@@ -161,36 +147,36 @@ impl Control<'_> {
             format!("{}?", question.action)
         };
         match question.if_unanswered {
-            Silence::Fail(_) => self.keyboard.confirm(&screen, &text).await,
-            Silence::Record(outcome) => self.keyboard.offer(&screen, &text, outcome).await,
+            Silence::Fail(_) => self.keyboard.confirm(self.client.out, screen, &text).await,
+            Silence::Record(outcome) => self.keyboard.offer(self.client.out, screen, &text, outcome).await,
         }
     }
 
     /// Records a command as a script does, and makes no offer.
     async fn record_only(&self, resolved: &Resolved) -> Outcome {
-        let (_, advice) = carry_out(resolved, self.log, &self.polls()).await?;
-        advice.show();
+        let (_, affected) = carry_out(resolved, self.client).await?;
+        affected.show(self.client).await;
         Ok(None)
     }
 
     /// Records a command for an update that no other process runs.
     async fn record_to_run(&self, resolved: &Resolved) -> Result<UpdateId, Failure> {
-        let Self { log, clock, .. } = *self;
+        let Client { log, clock, .. } = self.client;
         let subject = resolved.subject.update;
         match &resolved.resolution.meaning {
-            Meaning::Submit(follow_up) => submit_follow_up(follow_up, log, &self.polls()).await,
+            Meaning::Submit(follow_up) => submit_follow_up(follow_up, self.client).await,
             Meaning::Append(command @ (Event::ApprovalGranted(_) | Event::ResumeRequested(_))) => {
                 append_command(log, clock, subject, command).await.map(|_| subject)
             }
             Meaning::Continue { update, resume: None } => Ok(*update),
             // The update may refuse these, or the user has to be told what they do.
-            _ => carry_out(resolved, log, &self.polls()).await.map(|(update, _)| update),
+            _ => carry_out(resolved, self.client).await.map(|(update, _)| update),
         }
     }
 
-    /// Offers to run an update whose command is recorded, if that is the only step left. Otherwise prints the advice.
-    async fn offer(&self, update: UpdateId, advice: Advice) -> Option<Accepted> {
-        if let Some(tracked) = or_no_offer(Tracked::read(self.log, self.clock, update).await)
+    /// Offers to run an update whose command is recorded, if that is the only step left. Otherwise prints its status.
+    async fn offer(&self, update: UpdateId, affected: Affected) -> Option<Accepted> {
+        if let Some(tracked) = or_no_offer(self.client.read(update).await)
             && let recorded = Resolved::of_one(tracked, Meaning::Continue { update, resume: None })
             && let Some(cluster) = self.cluster_to_run(&recorded).await
             && (self.yes || self.can_ask())
@@ -199,20 +185,22 @@ impl Control<'_> {
             let consent = self.ask_to_run(&recorded.subject, &active).await;
             return self.run_if_agreed(consent, Accepted { update, cluster }, active).await;
         }
-        advice.show();
+        affected.show(self.client).await;
         None
     }
 
     async fn ask_to_run(&self, tracked: &Tracked, active: &Tracked) -> Consent {
-        let mut screen = Screen::of_lines(node_left_down(active));
+        let mut screen = Screen::of_lines([""]);
+        screen.append(self.read_after_expiry(tracked).await.status(tracked, None, self.client.clock).heading());
+        screen.push_all(node_left_down(active));
         if self.yes {
             screen.push(risk(tracked));
-            note_screen(&screen);
+            self.client.note(screen);
             return Consent::Given;
         }
 
         screen.push_all(["No worker is running it. It can run here, or wait for `apply` or a worker.", risk(tracked)]);
-        self.keyboard.offer(&screen, "Run the update here?", "it is not run here").await
+        self.keyboard.offer(self.client.out, screen, "Run the update here?", "it is not run here").await
     }
 
     /// Returns the `offered` update if the user has agreed to run it. Otherwise says how to do that later.
@@ -224,9 +212,9 @@ impl Control<'_> {
             Consent::Unanswered if self.keyboard.leads_the_session() => {}
             Consent::Unanswered => note("--yes accepts this offer without a question."),
         }
-        note(&format!("To run it: {}", run_command(offered.update)));
+        self.client.note(text!("To run it: {}", Suggestion::Run(offered.update)));
         if let Some(recovery) = self.recovery(active, true).await {
-            note(&format!("Or, {recovery}"));
+            self.client.note(text!("Or, {}", recovery));
         }
         None
     }
@@ -234,19 +222,19 @@ impl Control<'_> {
     /// The update that may have a node out of service: the one that the command affects, or one that it supersedes.
     async fn active_update(&self, resolved: &Resolved) -> Tracked {
         let affected = resolved.affected();
-        let superseded = or_no_offer(superseded_update(self.log, self.clock, affected).await).flatten();
+        let superseded = or_no_offer(superseded_update(self.client.log, self.client.clock, affected).await).flatten();
         superseded.unwrap_or_else(|| affected.clone())
     }
 
     /// How to bring back a node that `active` has out of service. `was_unattended` means that no process ran it before
     /// the question. Checking that again would take seconds, in which the user may leave without reading this line.
-    async fn recovery(&self, mut active: Tracked, was_unattended: bool) -> Option<String> {
+    async fn recovery(&self, mut active: Tracked, was_unattended: bool) -> Option<Text> {
         // The event store may need that node, so an older read is better than none.
-        let new_events = or_no_offer(active.catch_up(self.log, self.clock).await).unwrap_or(0);
+        let new_events = or_no_offer(active.catch_up(self.client.log, self.client.clock).await).unwrap_or(0);
         let node = active.history.update().node_out_of_service()?;
 
         let condition = if was_unattended && new_events == 0 { "" } else { "if no process is running the update, " };
-        Some(plain(&format!("{condition}to bring {node} back: {}", recover_command(active.cluster()?))))
+        Some(text!("{condition}to bring {node} back: {}", Suggestion::Recover(active.cluster()?.clone())))
     }
 }
 

@@ -16,7 +16,7 @@ use crate::cli::wire::{fleet_without_prompt, handle, identify_own_machine, neigh
 use crate::event::Reason;
 use crate::ports::{Clock, SystemClock};
 use crate::update::follow_up::FollowUp;
-use crate::views::plain;
+use crate::views::Text;
 use crate::views::plan::PlanView;
 
 /// A rollback may be urgent, and the worker runs the same checks.
@@ -32,13 +32,13 @@ pub(super) enum Planned {
         /// Whether the request must not be recorded. Otherwise a worker may still accept it.
         is_binding: bool,
         /// The lines that give an `apply` for the same change, if there is one.
-        alternative: Vec<String>,
+        alternative: Vec<Text>,
     },
 }
 
 impl Control<'_> {
     pub(super) async fn plan(&self, resolved: &Resolved, follow_up: &FollowUp, is_alone: bool) -> Planned {
-        let unfinished = unfinished_update(self.log, self.clock, &follow_up.request.cluster);
+        let unfinished = unfinished_update(self.client.log, self.client.clock, &follow_up.request.cluster);
         let planning = async { tokio::join!(self.run_checks(follow_up), unfinished) };
         let (plan, unfinished) = match tokio::time::timeout(TIMEOUT, Box::pin(planning)).await {
             Ok((Ok(plan), unfinished)) => (plan, or_no_offer(unfinished).flatten()),
@@ -47,7 +47,7 @@ impl Control<'_> {
         };
 
         let planned = PlannedFollowUp { follow_up, plan: &plan, unfinished: unfinished.as_ref() };
-        let outlook = planned.judge(is_alone, self.clock);
+        let outlook = planned.judge(is_alone, self.client.clock);
         let is_binding = matches!(outlook, Outlook::Rejected(_));
         match outlook {
             Outlook::Accepted => Planned::Accepted(plan),
@@ -65,13 +65,14 @@ impl Control<'_> {
 
     async fn run_checks(&self, follow_up: &FollowUp) -> Result<PlanView, Failure> {
         let name = &follow_up.request.cluster;
-        let (cluster, fleet) = fleet_without_prompt(name, self.config).await?;
+        let (cluster, fleet) = fleet_without_prompt(name, self.client.config).await?;
         let own_machine = identify_own_machine(&fleet).await?;
         let handle = handle(cluster, fleet.running_on(own_machine))?;
 
-        let target = PlanTarget { cluster: &handle, neighbours: &neighbours(self.config, name) };
-        let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
-        Ok(plan_follow_up(follow_up, &KnownCommands::of_client(self.config), target, self.log, &clock).await)
+        let target = PlanTarget { cluster: &handle, neighbours: &neighbours(self.client.config, name) };
+        let clock: Arc<dyn Clock> = Arc::new(SystemClock::start().in_zone(self.client.clock.zone()));
+        Ok(plan_follow_up(follow_up, &KnownCommands::of_client(self.client.config), target, self.client.log, &clock)
+            .await)
     }
 }
 
@@ -80,14 +81,14 @@ fn codes(refusals: &[Reason]) -> String {
     Vec::from_iter(codes).join(", ")
 }
 
-fn alternative(planned: &PlannedFollowUp<'_>, refusals: &[Reason], resolved: &Resolved) -> Vec<String> {
+fn alternative(planned: &PlannedFollowUp<'_>, refusals: &[Reason], resolved: &Resolved) -> Vec<Text> {
     let Some(alternative) = planned.alternative(refusals, &resolved.subject) else { return Vec::new() };
     let mut lines = vec![
-        "To make this change with an ordinary update, to which freezes apply:".to_owned(),
-        plain(format!("{} {}", resolved.apply_command(planned.follow_up), alternative.options).trim_end()),
+        "To make this change with an ordinary update, to which freezes apply:".into(),
+        resolved.apply_command(planned.follow_up, format!(" {}", alternative.options).trim_end()).into(),
     ];
     if alternative.needs_a_waiver {
-        lines.push("That command needs --waive; add it only if you accept the risk.".to_owned());
+        lines.push("That command needs --waive; add it only if you accept the risk.".into());
     }
     lines
 }

@@ -8,23 +8,22 @@ use crate::app::follow_up::Resolved;
 use crate::app::kept_nodes::forecast;
 use crate::app::validation::KnownCommands;
 use crate::app::waiting_requests::queued_notices;
+use crate::cli::client::Client;
 use crate::cli::commands::steer::follow_up::{RetryStage, describe, start_without_waiting};
-use crate::cli::output::print::{note, note_screen};
-use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::output::print::note;
 use crate::cli::queries::freezes::ActiveFreezes;
-use crate::cli::wire::Adapters;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason;
 use crate::domain::words::count;
 use crate::event::{Event, UpdateRequested};
 use crate::ports::Clock;
-use crate::store::status::StatusReader;
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::{FollowUp, Meaning};
 use crate::views::operator_actions::gates_line;
-use crate::views::plan::{PlanView, Usage, not_yet};
-use crate::views::screen::{Form, Screen, Text, ago, node_lines};
+use crate::views::plan::{Detail, PlanView, not_yet};
+use crate::views::screen::{Screen, ago, aligned};
 use crate::views::status::Status;
+use crate::views::{Suggestion, Text, text};
 
 pub(super) struct Preview {
     pub screen: Screen,
@@ -36,8 +35,8 @@ pub(super) struct Preview {
 /// The plan of a new update is refused. It has then been printed.
 pub(super) async fn of(control: &Control<'_>, resolved: &Resolved) -> Result<Preview, Failure> {
     let subject = &resolved.subject;
-    let recorded = |tracked: &Tracked| StatusReader::default().status(tracked, None, control.clock);
-    let heading = |tracked: &Tracked| recorded(tracked).heading(Form::Short);
+    let recorded = |tracked: &Tracked| control.client.reader().status(tracked, None, control.client.clock);
+    let heading = |tracked: &Tracked| recorded(tracked).heading();
     let mut screen = heading(subject);
     match &resolved.resolution.meaning {
         Meaning::Submit(follow_up) => return of_new_update(control, resolved, follow_up).await,
@@ -60,7 +59,7 @@ pub(super) async fn of(control: &Control<'_>, resolved: &Resolved) -> Result<Pre
 
 /// Says that the subject would be cancelled, and names the resize that the user may mean instead.
 async fn cancellation(control: &Control<'_>, resolved: &Resolved) -> Screen {
-    let Control { log, clock, .. } = *control;
+    let Client { log, clock, .. } = control.client;
     let subject = &resolved.subject;
     let why = if subject.as_recent().is_resize() { "has changed no node yet" } else { "is no resize" };
     let mut screen = Screen::of_lines([format!("This update {why}, so `rollback` would cancel it, and undo nothing.")]);
@@ -69,13 +68,13 @@ async fn cancellation(control: &Control<'_>, resolved: &Resolved) -> Screen {
     if let Some(resize) = resolved.undoable_resize() {
         let id = resize.update;
         screen.push(Text::from("Earlier: ").then(mention(resize, clock)));
-        screen.push(format!("To roll that back{}: esdb-rollout rollback {id}", resize.state().rollback_target()));
+        screen.push(text!("To roll that back{}: {}", resize.state().rollback_target(), Suggestion::Rollback(id)));
     }
     screen
 }
 
 async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &FollowUp) -> Result<Preview, Failure> {
-    let clock = control.clock;
+    let clock = control.client.clock;
     let request = &follow_up.request;
     let is_alone = control.is_alone(&request.cluster).await;
     let undoes_subject = follow_up.request.spec.rollback_of == Some(resolved.subject.update);
@@ -83,13 +82,14 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
     let verb = if undoes_subject { "Roll back " } else { "Retry " };
     let headline = Text::from(verb).then(mention(&resolved.subject, clock));
 
+    let brief = Detail { is_brief: true, ..Detail::default() };
     let (planned, outages) =
         tokio::join!(control.plan(resolved, follow_up, is_alone), outages(control, resolved, &request.cluster));
     match &planned {
-        Planned::Accepted(plan) => screen.append(plan.short_screen_under(headline, &Usage::default())),
+        Planned::Accepted(plan) => screen.append(plan.screen_under(headline, &brief)),
         Planned::Refused { plan, is_binding: true, alternative } => {
-            screen.append(plan.short_screen_under(headline, &Usage::default()));
-            return Err(reject(screen, follow_up, plan, alternative));
+            screen.append(plan.screen_under(headline, &brief));
+            return Err(reject(control.client, screen, follow_up, plan, alternative));
         }
         Planned::Unavailable(_) | Planned::Refused { .. } => {
             let cause = if let Planned::Unavailable(cause) = &planned { format!(": {cause}") } else { String::new() };
@@ -103,13 +103,14 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
     }
 
     if is_alone {
-        screen.push_all(KnownCommands::of_client(control.config).undefined_command(&follow_up.request.spec));
+        screen.push_all(KnownCommands::of_client(control.client.config).undefined_command(&follow_up.request.spec));
     }
     screen.push_all(resolved.kept_nodes().as_ref().map(forecast));
     screen.push_all(resolved.caveat(follow_up));
     screen.push_all(resolved.lost_start_time(follow_up));
     screen.push_all(other_requests(resolved, follow_up, clock));
-    let bookings = notices_among(&request.cluster, &resolved.recent, Some(request), control.log, clock, note).await;
+    let bookings =
+        notices_among(&request.cluster, &resolved.recent, Some(request), control.client.log, clock, note).await;
     screen.push_all(bookings.iter().map(|notice| notice.advice(clock.wall())));
     screen.push_all(start(&planned, follow_up));
     if request.not_before.is_some() {
@@ -121,22 +122,28 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
     };
     let headline = "With this machine's configuration and credentials, the plan is refused:";
     screen.push("");
-    screen.append(plan.short_screen_under(headline.into(), &Usage::default()));
+    screen.append(plan.screen_under(headline.into(), &brief));
     screen.push("The worker checks it again with its own, and may reject it too.");
     screen.push_all(alternative);
     Ok(Preview { screen, has_refusals: true })
 }
 
 /// Prints the `screen` of a plan that would be rejected, and returns the error.
-fn reject(mut screen: Screen, follow_up: &FollowUp, plan: &PlanView, alternative: &[String]) -> Failure {
+fn reject(
+    client: Client<'_>,
+    mut screen: Screen,
+    follow_up: &FollowUp,
+    plan: &PlanView,
+    alternative: &[Text],
+) -> Failure {
     if !alternative.is_empty() && plan.reasons.iter().any(|refusal| refusal.code == reason::CLUSTER_BUSY) {
         screen.push("With `apply`, --supersede cancels that update. If it is still needed, request it again later.");
     }
-    note_screen(&screen);
+    client.note(screen);
 
-    let mut lines = vec![format!("the {} would be rejected, so nothing was changed", describe(follow_up))];
+    let mut lines = vec![text!("the {} would be rejected, so nothing was changed", describe(follow_up))];
     lines.extend_from_slice(alternative);
-    Failure::refused(lines.join("\n"))
+    Failure::refused(lines)
 }
 
 /// Says when or whether the new update starts.
@@ -160,7 +167,7 @@ pub(super) fn mention(tracked: &Tracked, clock: &dyn Clock) -> Text {
         _ => String::new(),
     };
     let what = format!(" {}, {}{when} (", progress.subject(), progress.state_with_rollback());
-    owner.then(what).then(Text::id(tracked.update)).then(")")
+    owner.then(what).then(Text::from(tracked.update)).then(")")
 }
 
 /// Names the last update of another kind that has run since the resize, because the user may mean that one.
@@ -186,7 +193,7 @@ fn later_updates(resolved: &Resolved, clock: &dyn Clock) -> Screen {
 }
 
 /// The update that the new one ends, and the requests that would run besides it.
-fn other_requests(resolved: &Resolved, follow_up: &FollowUp, clock: &dyn Clock) -> Vec<String> {
+fn other_requests(resolved: &Resolved, follow_up: &FollowUp, clock: &dyn Clock) -> Vec<Text> {
     let waits = |other: &&Tracked| {
         let is_queued = other.state().holder.is_none() && other.state().end.is_none();
         is_queued && other.is_for(&follow_up.request.cluster) && follow_up.withdraws != Some(other.update)
@@ -195,26 +202,25 @@ fn other_requests(resolved: &Resolved, follow_up: &FollowUp, clock: &dyn Clock) 
 
     let mut lines = Vec::new();
     if let Some(old) = follow_up.request.supersedes {
-        lines.push(format!("It first ends update {old}, even if it is then rejected itself."));
+        lines.push(text!("It first ends update {}, even if it is then rejected itself.", old));
     }
     lines.extend(queued.iter().map(|notice| notice.advice(clock.wall())));
     lines
 }
 
 /// The notices about members that are down now.
-async fn outages(control: &Control<'_>, resolved: &Resolved, cluster: &ClusterName) -> Vec<String> {
+async fn outages(control: &Control<'_>, resolved: &Resolved, cluster: &ClusterName) -> Vec<Text> {
     let latest = resolved.recent.iter().rfind(|tracked| tracked.is_for(cluster) && tracked.state().plan.is_some());
     let Some(latest) = latest else { return Vec::new() };
 
-    let Control { config, clock, .. } = *control;
-    let polls = ClusterPolls { config, clients: Some(&Adapters), clock };
-    let poll = polls.poll(cluster, latest.members()).await;
+    let clock = control.client.clock;
+    let poll = control.client.poll(cluster, latest.members()).await;
     let status = Status::of(cluster, poll.as_ref(), &latest.history, clock.wall());
     status.notices.iter().map(|notice| notice.advice(clock.wall())).collect()
 }
 
 /// One line for each selected node, with its last recorded type and its target.
-fn recorded_types(resolved: &Resolved, request: &UpdateRequested) -> Vec<String> {
+fn recorded_types(resolved: &Resolved, request: &UpdateRequested) -> Vec<Text> {
     resolved.query(|recent, subject| {
         let mut rows = Vec::new();
         for (node, recorded) in recent.recorded_types(subject) {
@@ -228,8 +234,8 @@ fn recorded_types(resolved: &Resolved, request: &UpdateRequested) -> Vec<String>
                 None if !is_done => recorded.to_string(),
                 Some(_) | None => format!("{recorded} (skipped)"),
             };
-            rows.push(vec![node.to_string(), types]);
+            rows.push(vec![node.as_str().into(), types.into()]);
         }
-        node_lines(&rows)
+        aligned("  ", &rows)
     })
 }

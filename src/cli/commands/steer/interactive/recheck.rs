@@ -2,8 +2,6 @@
 //!
 //! An update that only makes progress has not changed, and neither has a cluster that elects another leader.
 
-use anyhow::anyhow;
-
 use super::Control;
 use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
@@ -12,6 +10,7 @@ use crate::event::Event;
 use crate::lifecycle::state::{Body, Recorded};
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::Meaning;
+use crate::views::{Suggestion, text};
 
 impl Control<'_> {
     /// Reads the subject of the command that was `shown` again, and returns what the command means now.
@@ -20,16 +19,16 @@ impl Control<'_> {
         shown: &Resolved,
         resolve: impl AsyncFnOnce(Tracked) -> Result<Resolved, Failure>,
     ) -> Result<Resolved, Failure> {
-        let subject = Tracked::read(self.log, self.clock, shown.subject.update).await?;
+        let subject = self.client.read(shown.subject.update).await?;
         let successor = subject.state().cancelled.as_ref().and_then(|cancellation| cancellation.superseded_by);
         let checked = Box::pin(resolve(subject)).await.and_then(|current| unless_changed(shown, current));
 
         match (checked, successor) {
             // The usual error would not say what has happened. Its exit code stays.
             (Err(failure), Some(successor)) if shown.subject.state().cancelled.is_none() => {
-                let error = anyhow!("the update was superseded during the question, so this command did nothing");
-                let remedy = format!("to see the update that replaces it: esdb-rollout status {successor}");
-                Err(Failure::Error { exit: failure.exit(), error }.with_remedy(remedy))
+                let cause = "the update was superseded during the question, so this command did nothing";
+                let remedy = text!("to see the update that replaces it: {}", Suggestion::Status(successor));
+                Err(Failure::new(failure.exit(), cause).with_remedy(remedy))
             }
             (checked, _) => checked,
         }
@@ -69,9 +68,9 @@ fn started_during_the_question(started: &Tracked) -> Failure {
     let update = started.update;
     let (what, remedy) = if started.history.update().spec().operation.is_reversible() {
         let target = started.state().rollback_target();
-        ("resize", format!("to stop it and roll it back{target}: esdb-rollout rollback {update}"))
+        ("resize", text!("to stop it and roll it back{target}: {}", Suggestion::Rollback(update)))
     } else {
-        ("update", format!("to stop it: esdb-rollout cancel {update}"))
+        ("update", text!("to stop it: {}", Suggestion::Cancel(update)))
     };
     let found = format!("the {what} has started during the question, and is running, so this command did nothing");
     Failure::usage(found).with_remedy(remedy)
@@ -80,7 +79,7 @@ fn started_during_the_question(started: &Tracked) -> Failure {
 /// Repeating the command could lift a colleague's pause without a question, so the remedy shows that pause first.
 pub(super) fn changed_during_the_question(update: UpdateId) -> Failure {
     Failure::usage("the update has changed during the question, so this command did nothing")
-        .with_remedy(format!("to see what happened: esdb-rollout history {update}"))
+        .with_remedy(text!("to see what happened: {}", Suggestion::History(update)))
 }
 
 /// Whether an update has started or been paused. An external change counts as a pause, because `resume` and `rollback`

@@ -42,10 +42,10 @@ impl Control<'_> {
 
     /// Whether the cluster is configured here, and no standing worker is configured or running.
     pub(super) async fn is_alone(&self, cluster: &ClusterName) -> bool {
-        if self.config.standing_worker || !self.config.clusters.contains_key(cluster) {
+        if self.client.config.standing_worker || !self.client.config.clusters.contains_key(cluster) {
             return false;
         }
-        matches!(or_no_offer(running_worker(self.log, cluster, self.clock.wall()).await), Some(None))
+        matches!(or_no_offer(running_worker(self.client.log, cluster, self.client.clock.wall()).await), Some(None))
     }
 
     async fn only_needs_to_run(&self, tracked: &Tracked) -> bool {
@@ -54,7 +54,7 @@ impl Control<'_> {
             return false;
         }
         if state.holder.is_some() {
-            return self.read_after_expiry(tracked).await.status(tracked, None, self.clock).only_needs_apply();
+            return self.read_after_expiry(tracked).await.status(tracked, None, self.client.clock).only_needs_apply;
         }
         if state.cancelled.is_some() || is_paused_by_an_operator(state) {
             return false;
@@ -66,10 +66,12 @@ impl Control<'_> {
 
     /// Whether a request that no worker has picked up would start now.
     async fn can_start(&self, request: &UpdateRequested) -> bool {
-        let Some(admitted) = or_no_offer(recent_admissions(self.log, &request.cluster, 1).await) else { return false };
+        let Some(admitted) = or_no_offer(recent_admissions(self.client.log, &request.cluster, 1).await) else {
+            return false;
+        };
         let Some(active) = admitted.active else { return true };
 
-        let Some(active) = or_no_offer(Tracked::read(self.log, self.clock, active).await) else { return false };
+        let Some(active) = or_no_offer(self.client.read(active).await) else { return false };
         if active.state().end.is_some() {
             return true;
         }
@@ -80,9 +82,9 @@ impl Control<'_> {
     pub(super) async fn read_after_expiry(&self, tracked: &Tracked) -> StatusReader {
         let mut reader = self.reader.lock().await;
         loop {
-            reader.poll_or_log(tracked, self.log, self.clock).await;
+            reader.poll_or_log(tracked, self.client.log, self.client.clock).await;
             let is_decided = reader.heard.silent.is_some() || reader.heard.store_away.is_some();
-            if is_decided || !reader.expires_by(self.clock.now().after(EXPIRY_WAIT)) {
+            if is_decided || !reader.expires_by(self.client.clock.now().after(EXPIRY_WAIT)) {
                 return reader.clone();
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -92,7 +94,8 @@ impl Control<'_> {
     /// The update as it would be once `command` is recorded.
     fn with_command(&self, tracked: &Tracked, command: &Event) -> Tracked {
         let revision = tracked.history.next_revision();
-        let entry = Recorded::new(revision, fresh_id(), self.clock.wall(), self.clock.now(), command.clone());
+        let entry =
+            Recorded::new(revision, fresh_id(), self.client.clock.wall(), self.client.clock.now(), command.clone());
         let mut changed = tracked.clone();
         changed.history.push(entry);
         changed

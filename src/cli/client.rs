@@ -1,33 +1,85 @@
-//! Polls a configured cluster once, for the commands that show or request an update.
+//! What a subcommand works with: the configuration, the event store, the clock, the clusters and the output.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
 
+use crate::app::bookings::booking_lines;
 use crate::app::failure::Failure;
-use crate::app::poll::store_terms;
-use crate::app::poll::{ClusterClients, poller};
+use crate::app::kept_nodes;
+use crate::app::poll::{ClusterClients, poller, store_terms};
 use crate::app::submit::{SeenCluster, gossiped_members};
-use crate::cli::output::print::note;
+use crate::cli::output::keyboard::Keyboard;
+use crate::cli::output::print::{PLAIN, Printer, note};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
-use crate::domain::ids::{Address, ClusterName};
+use crate::domain::ids::{Address, ClusterName, UpdateId};
 use crate::event::PlannedMember;
-use crate::ports::Clock;
-use crate::store::status::StatusReader;
-use crate::store::tracked::Tracked;
+use crate::ports::{Clock, EventLog};
+use crate::store::status::{Intervals, StatusReader};
+use crate::store::tracked::{Tracked, UpdateError};
+use crate::views::Text;
+use crate::views::screen::Screen;
 use crate::worker::ClusterPoller;
 
 /// The time limit for asking EC2.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub struct ClusterPolls<'a> {
+#[derive(Clone, Copy)]
+pub struct Client<'a> {
     pub config: &'a Config,
-    pub clients: Option<&'a dyn ClusterClients>,
+    pub log: &'a dyn EventLog,
     pub clock: &'a dyn Clock,
+    /// Without them, everything comes from the event store.
+    pub clients: Option<&'a dyn ClusterClients>,
+    pub keyboard: Option<&'a Keyboard>,
+    pub out: &'a Printer,
 }
 
-impl ClusterPolls<'_> {
+impl<'a> Client<'a> {
+    /// The client of a script that has only the event store.
+    pub fn new(config: &'a Config, log: &'a dyn EventLog, clock: &'a dyn Clock) -> Self {
+        Self { config, log, clock, clients: None, keyboard: None, out: &PLAIN }
+    }
+
+    pub(crate) fn note(&self, message: impl Into<Screen>) {
+        self.out.note(message);
+    }
+
+    pub(crate) fn is_brief(&self) -> bool {
+        self.out.audience.is_brief
+    }
+
+    pub(crate) async fn read(&self, update: UpdateId) -> Result<Tracked, UpdateError> {
+        Tracked::read(self.log, self.clock, update).await
+    }
+
+    /// A reader for a command that reads once.
+    pub(crate) fn reader(&self) -> StatusReader {
+        StatusReader::new(self.config.scope(), Intervals::default()).read_by(&self.out.audience)
+    }
+
+    /// Reads the status of an update that a command has just acted on. That takes seconds if its worker seems unresponsive.
+    pub(crate) async fn read_status(&self, tracked: &Tracked) -> StatusReader {
+        let mut reader = self.reader();
+        reader.read_or_log(tracked, self.log, self.clock).await;
+        reader
+    }
+
+    /// Names the bookings of a cluster, other than the update that a command has `requested`.
+    pub(crate) async fn note_bookings(&self, cluster: &ClusterName, requested: Option<UpdateId>) {
+        self.note(booking_lines(cluster, requested, self.log, self.clock).await);
+    }
+
+    /// The note for the status of an ended rollback: which nodes still have the undone type.
+    pub(crate) async fn kept_nodes(&self, tracked: &Tracked) -> Vec<Text> {
+        match Box::pin(kept_nodes::read(tracked, self.log, self.clock)).await {
+            Ok(Some(kept)) => [vec![Text::default()], kept_nodes::advice(&kept)].concat(),
+            Ok(None) => Vec::new(),
+            Err(failure) => vec![format!("cannot check whether a node still has the undone type: {failure}").into()],
+        }
+    }
+
     /// `None` if the cluster is not configured on this machine.
     pub fn poller(&self, name: &ClusterName) -> Option<Result<ClusterPoller, Failure>> {
         let cluster = self.config.clusters.get(name)?;
