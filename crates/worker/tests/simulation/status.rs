@@ -162,11 +162,11 @@ impl StatusCheck {
             let steps = account.status.steps.iter().chain(account.failure.iter().flat_map(|failure| &failure.steps));
             let commands = Vec::from_iter(steps.filter_map(|step| step.command.as_deref()));
 
-            let is_for_the_reader = |line: &&str| line.contains(": esdb-rollout ") && !line.contains("an operator");
+            // A command that is passed on to an operator is in backticks.
             let advice = account.to_string();
             let mut steps =
                 advice.lines().filter(|line| ["Next: ", "Then: ", "Or: "].iter().any(|label| line.starts_with(label)));
-            if steps.any(|line| is_for_the_reader(&line)) {
+            if steps.any(|line| line.contains(": esdb-rollout ")) {
                 checker.violation("advice", w.now(), format!("a step needs write access: {account}"));
             }
             if let Some(instance) = &stopped_voter
