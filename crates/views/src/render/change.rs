@@ -66,7 +66,7 @@ impl Change {
         ]
     }
 
-    pub fn of(update: UpdateId, history: &History, now: Timestamp) -> Self {
+    pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, now: Timestamp) -> Self {
         let state = history.state();
         let progress = Progress::of(update, state, history, now);
         let time = |at: Option<Timestamp>| at.map(|at| format!("{at:.0}")).unwrap_or_default();
@@ -81,7 +81,7 @@ impl Change {
             requested: time(progress.requested_at),
             started: time(state.accepted_at),
             ended: time(progress.ended_at),
-            cluster: progress.cluster.as_ref().map(ClusterName::to_string).unwrap_or_default(),
+            cluster: cluster.to_string(),
             operation,
             nodes: Vec::from_iter(progress.nodes.iter().map(|node| describe_node(node, history))).join("; "),
             requester: origins::of_request(history.recorded()).map(|who| who.full()).unwrap_or_default(),

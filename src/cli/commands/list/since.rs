@@ -63,7 +63,7 @@ fn changes(updates: &[(&ClusterName, AuditedUpdate)], now: Timestamp) -> Vec<Cha
         let id = tracked.update.to_string();
         changes.push(match missing {
             Some(what) => Change { id, cluster: cluster.to_string(), result: what.clone(), ..Change::default() },
-            None => Change { cluster: cluster.to_string(), ..Change::of(tracked.update, &tracked.history, now) },
+            None => Change::of(tracked.update, cluster, &tracked.history, now),
         });
     }
 
