@@ -30,8 +30,9 @@ impl Terminal {
         let (_style, report) = report.split_once("</style>").unwrap();
 
         let present = Regex::new(r"(?m)^prod now: .*$|just now|\w+ ago|Generated on .*? UTC").unwrap();
-        let present_role = Regex::new(r"(?m)^(NODE|esdb-\d) +(NOW|Leader|Follower|ReadOnlyReplica) +").unwrap();
-        let full = present_role.replace_all(&full, "$1 ");
+        let present_role = Regex::new(r" +now (leader|follower|replica) +").unwrap();
+        assert!(present_role.is_match(&full), "{full}");
+        let full = present_role.replace_all(&full, " ");
         present.replace_all(&[&short, &*full, report].join("\n"), "").into_owned()
     }
 
