@@ -17,8 +17,7 @@ use crate::views::{Suggestion, Text, text};
 pub(crate) struct Forecast {
     pub tracked: Tracked,
     pub notice: Notice,
-    /// Whether it will be rejected, unless an operator acts.
-    pub is_void: bool,
+    pub outlook: Outlook,
 }
 
 /// The forecasts for the bookings among the `requests` of a cluster, in the order of their start. A `planned` request
@@ -37,9 +36,20 @@ pub(crate) async fn forecasts(
     let calendar = Box::pin(Calendar::among(cluster, requests, planned, log, clock)).await?;
     let forecast = |(tracked, outlook): (Tracked, _)| {
         let notice = notice(&tracked.progress(clock), tracked.booking()?, &outlook, clock.wall(), &clock.zone());
-        Some(Forecast { notice, is_void: outlook.is_void(), tracked })
+        Some(Forecast { notice, outlook, tracked })
     };
     Ok(calendar.bookings.into_iter().filter_map(forecast).collect())
+}
+
+/// The same for all bookings of the cluster.
+pub(crate) async fn read_forecasts(
+    cluster: &ClusterName,
+    planned: Option<&UpdateRequested>,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Vec<Forecast>, ReadError> {
+    let bookings = waiting::bookings(log, clock, std::slice::from_ref(cluster), Search::Listed).await?;
+    forecasts(cluster, &bookings, planned, log, clock).await
 }
 
 /// The notice that a booking will be rejected because of an unplanned change.
@@ -92,11 +102,7 @@ pub(crate) async fn booking_lines(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Vec<Text> {
-    let read = async {
-        let bookings = waiting::bookings(log, clock, std::slice::from_ref(cluster), Search::Listed).await?;
-        forecasts(cluster, &bookings, None, log, clock).await
-    };
-    match Box::pin(read).await {
+    match Box::pin(read_forecasts(cluster, None, log, clock)).await {
         Ok(forecasts) => {
             let others = forecasts.iter().filter(|forecast| Some(forecast.tracked.update) != about);
             others.map(|forecast| forecast.notice.advice(clock.wall())).collect()

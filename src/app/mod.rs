@@ -7,6 +7,7 @@
 pub(crate) mod access;
 pub(crate) mod admissions;
 pub(crate) mod append;
+pub(crate) mod attention;
 pub(crate) mod audit_trail;
 pub(crate) mod bookings;
 pub(crate) mod deleted_id;
@@ -17,6 +18,7 @@ pub(crate) mod follow_up_plan;
 pub(crate) mod freeze;
 pub(crate) mod kept_nodes;
 pub(crate) mod missing_worker;
+pub(crate) mod move_booking;
 pub(crate) mod names;
 pub(crate) mod origin;
 pub(crate) mod plan;

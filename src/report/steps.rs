@@ -166,6 +166,14 @@ struct ReportedStep<'a> {
     kind: StepKind,
     facts: Vec<&'a Recorded>,
     is_over: bool,
+    /// Whether the node was stopped again before it had finished this step.
+    was_given_up: bool,
+}
+
+impl ReportedStep<'_> {
+    fn new(kind: StepKind) -> Self {
+        Self { kind, facts: Vec::new(), is_over: false, was_given_up: false }
+    }
 }
 
 /// Where a step is in relation to the step in progress.
@@ -200,16 +208,20 @@ impl Position {
 
 /// Distributes the events of a node update over all steps, in execution order.
 fn group_by_step<'a>(facts: &'a [Recorded]) -> Vec<ReportedStep<'a>> {
-    let mut steps = Vec::from(StepKind::ALL.map(|kind| ReportedStep { kind, facts: vec![], is_over: false }));
+    let mut steps = Vec::from(StepKind::ALL.map(ReportedStep::new));
     let mut in_progress = StepKind::PreStopChecks;
     for recorded in facts {
         let event = recorded.event();
+        if matches!(event, Some(Event::InstanceStopRequested(_))) {
+            repeat_if_started(&mut steps);
+        }
+
         let kind = match event {
             Some(Event::StepDelayed(_) | Event::ForeignChangeSeen(_)) => Some(in_progress),
             Some(event) => StepKind::of(event),
             None => None,
         };
-        if let Some(step) = steps.iter_mut().find(|step| Some(step.kind) == kind) {
+        if let Some(step) = steps.iter_mut().rfind(|step| Some(step.kind) == kind) {
             in_progress = step.kind;
             step.facts.push(recorded);
             step.is_over |= event.is_some_and(StepKind::is_completed_by);
@@ -222,6 +234,19 @@ fn group_by_step<'a>(facts: &'a [Recorded]) -> Vec<ReportedStep<'a>> {
         step.is_over = true;
     }
     steps
+}
+
+/// Adds the steps of another stop and start, if the node has already been started.
+fn repeat_if_started(steps: &mut Vec<ReportedStep<'_>>) {
+    let Some(start) = steps.iter().rposition(|step| step.kind == StepKind::Start) else { return };
+    if !steps[start].is_over {
+        return;
+    }
+
+    let unfinished = if steps[start + 1].is_over { start + 2 } else { start + 1 };
+    steps[unfinished].was_given_up = true;
+    steps.truncate(unfinished + 1);
+    steps.extend(StepKind::ALL.into_iter().skip_while(|kind| *kind != StepKind::Stop).map(ReportedStep::new));
 }
 
 /// The steps of a node update, including future ones.
@@ -247,7 +272,7 @@ fn steps<'a>(node_update: &ReportedNodeUpdate, history: &'a History) -> Vec<Repo
             StepKind::PreStopChecks | StepKind::Rejoin | StepKind::CatchUp | StepKind::Untag => true,
         };
         // A finished node update has no future steps.
-        !step.facts.is_empty() || (is_expected && !node_update.is_over)
+        !step.facts.is_empty() || step.was_given_up || (is_expected && !node_update.is_over)
     });
     steps
 }
@@ -332,7 +357,7 @@ pub fn step_list(
                         summary {
                             (step.kind.name(operation))
                             @if position != Position::Ahead {
-                                " " span { (short_seconds(seconds)) @if let Some(gap) = gap { ", " (gap) } }
+                                " " span { (short_seconds(seconds)) @if let Some(gap) = gap { ", " (gap) } @if step.was_given_up { ", given up" } }
                             }
                         }
                         @if !step.facts.is_empty() { ol { @for fact in &step.facts { (event_item(fact, history)) } } }

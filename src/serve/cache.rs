@@ -1,7 +1,7 @@
 //! Caches the updates of the configured clusters. The cache is refreshed only while clients request it.
 //!
 //! Running updates and each cluster's latest update are kept with their full history, and read incrementally. Older
-//! updates never change, so only their summaries are kept, except for two that may still need an operator.
+//! updates never change, so only their summaries are kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use futures::StreamExt;
 use futures::future::{join, join_all, join4};
 use serde::Serialize;
 
-use super::attention::Outline;
+use super::actions::follow_ups;
 use super::on_demand::{OnDemand, Publisher, on_demand};
 use crate::app::admissions::admissions_without_leader;
+use crate::app::steer::SteeringCommand;
 use crate::codec::{Admissions, written_at};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
@@ -85,8 +86,10 @@ pub(super) struct Summary {
     /// The reasons for a rejection.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub reasons: Vec<Reason>,
-    #[serde(skip)]
-    pub outline: Arc<Outline>,
+    /// The start time, while it is a booking.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<crate::domain::time::TimestampSchema>"))]
+    pub due_at: Option<jiff::Timestamp>,
 }
 
 impl Summary {
@@ -113,7 +116,7 @@ impl Summary {
             elections: overview.elections,
             not_running: overview.not_running,
             reasons: overview.reasons,
-            outline: Arc::new(Outline::of(tracked)),
+            due_at: tracked.booking().map(|booking| booking.due_at),
         }
     }
 
@@ -146,12 +149,20 @@ fn other_types(overview: &Progress) -> String {
 pub(super) struct LoadedUpdate {
     pub tracked: Arc<Tracked>,
     pub reader: StatusReader,
+    /// The commands that would request another update, once it has ended and they have been resolved.
+    pub follow_ups: Option<Vec<SteeringCommand>>,
 }
 
 impl LoadedUpdate {
     /// Wraps an update whose other streams have not been read yet.
     pub fn of(tracked: Tracked, scope: &Scope) -> Self {
-        Self { tracked: Arc::new(tracked), reader: StatusReader::new(scope.clone(), INTERVALS) }
+        Self { tracked: Arc::new(tracked), reader: StatusReader::new(scope.clone(), INTERVALS), follow_ups: None }
+    }
+
+    pub async fn resolve_follow_ups(&mut self, log: &dyn EventLog, clock: &dyn Clock) {
+        if self.has_ended() && self.follow_ups.is_none() {
+            self.follow_ups = follow_ups(&self.tracked, log, clock).await;
+        }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -180,8 +191,6 @@ pub(super) struct ClusterUpdates {
     pub loaded: BTreeMap<UpdateId, LoadedUpdate>,
     /// Summaries of the older updates that have been read so far.
     pub ended: BTreeMap<UpdateId, Arc<Summary>>,
-    /// Those of the older updates that are the latest with a plan, or the latest that selected a node.
-    earlier: BTreeMap<UpdateId, LoadedUpdate>,
     /// The change freeze that is in effect.
     pub frozen: Option<Freeze>,
     /// The revision of its event.
@@ -201,26 +210,6 @@ impl ClusterUpdates {
             Some(active) => self.loaded.get(&active),
             None => self.order.iter().rev().find_map(|id| self.loaded.get(id)),
         }
-    }
-
-    /// Returns the latest update that `matches`, if its history is kept.
-    pub fn latest_with(&self, matches: fn(&Outline) -> bool) -> Option<&LoadedUpdate> {
-        let id = self.find_latest(matches)?;
-        self.loaded.get(&id).or_else(|| self.earlier.get(&id))
-    }
-
-    /// Searches back to the first update that has not been read yet.
-    fn find_latest(&self, matches: fn(&Outline) -> bool) -> Option<UpdateId> {
-        for id in self.order.iter().rev() {
-            let is_match = match self.loaded.get(id) {
-                Some(loaded) => matches(&Outline::of(&loaded.tracked)),
-                None => matches(&self.ended.get(id)?.outline),
-            };
-            if is_match {
-                return Some(*id);
-            }
-        }
-        None
     }
 
     /// Whether every update has been read.
@@ -286,8 +275,6 @@ struct ClusterReader {
     read: Option<Moment>,
     /// When the current run of failed refreshes began.
     failing_since: Option<Moment>,
-    /// The last admission event when the earlier updates were read.
-    earlier_as_of: Option<Revision>,
 }
 
 /// Starts the task that refreshes the cache. It reads nothing until a client requests a snapshot.
@@ -304,7 +291,6 @@ pub(super) fn spawn(
         updates: ClusterUpdates::default(),
         read: None,
         failing_since: None,
-        earlier_as_of: None,
     };
     let clusters = config.clusters.keys().map(reader_of).collect();
     let reader = CacheReader { context: ReadContext { scope: config.scope(), me, log, clock }, clusters };
@@ -393,6 +379,7 @@ impl ReadContext {
         }
 
         loaded.reader.poll_or_log(&loaded.tracked, log, clock).await;
+        loaded.resolve_follow_ups(log, clock).await;
 
         let is_held_by_me = loaded.tracked.state().holder.as_ref().is_some_and(|holder| holder.worker == self.me);
         if is_held_by_me && let Some(silent) = loaded.reader.heard.silent {
@@ -407,12 +394,12 @@ impl ClusterReader {
     async fn read_updates(&mut self, context: &ReadContext) -> Result<(), ReadError> {
         let next = self.admissions.last.map_or(Revision(0), Revision::next);
         let stream = self.name.admission_stream();
-        let running = self.updates.loaded.values().filter(|loaded| !loaded.has_ended()).cloned().collect();
+        let unfinished = self.updates.loaded.values().filter(|loaded| loaded.follow_ups.is_none()).cloned().collect();
         let name = self.name.clone();
         let frozen = read_freeze(&*context.log, &name, context.clock.wall());
         let scheduled_events = events_of_aws(&*context.log, &name, context.clock.wall());
         let (admitted, caught_up, frozen, scheduled_events) =
-            join4(read_all(&*context.log, &stream, next), self.catch_up(running, context), frozen, scheduled_events)
+            join4(read_all(&*context.log, &stream, next), self.catch_up(unfinished, context), frozen, scheduled_events)
                 .await;
 
         self.admissions.read_on(&admitted?);
@@ -438,34 +425,7 @@ impl ClusterReader {
         self.evict_all_but(&kept, &*context.clock);
         let missing = kept.into_iter().filter(|id| !self.updates.loaded.contains_key(id));
         let unread = missing.map(|id| LoadedUpdate::of(Tracked::empty(id), &context.scope)).collect();
-        self.catch_up(unread, context).await?;
-        self.read_earlier(context).await
-    }
-
-    /// Reads the older updates that may still need an operator. Their status changes only when an update is admitted or
-    /// released.
-    async fn read_earlier(&mut self, context: &ReadContext) -> Result<(), ReadError> {
-        let planned = self.updates.find_latest(|outline| outline.has_plan);
-        let started = self.updates.find_latest(|outline| outline.has_selected_a_node);
-        let mut wanted = BTreeSet::from_iter(planned.into_iter().chain(started));
-        wanted.retain(|id| !self.updates.loaded.contains_key(id));
-        if self.earlier_as_of == self.admissions.last && self.updates.earlier.keys().eq(&wanted) {
-            return Ok(());
-        }
-
-        let mut earlier = BTreeMap::new();
-        for id in wanted {
-            let empty = LoadedUpdate::of(Tracked::empty(id), &context.scope);
-            let loaded = match context.catch_up(empty.clone()).await {
-                // Its stream has been deleted since its summary was read.
-                Err(ReadError::Refused { .. }) => empty,
-                read => read?,
-            };
-            earlier.insert(id, loaded);
-        }
-        self.updates.earlier = earlier;
-        self.earlier_as_of = self.admissions.last;
-        Ok(())
+        self.catch_up(unread, context).await
     }
 
     /// Drops the history of each update that is not in `kept`, and leaves its summary if it was admitted. An update

@@ -6,22 +6,21 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
 
+use super::actions::verb_of;
 use super::permissions::{Caller, Permission};
 use super::plan::{self, Plan};
 use super::problem::ApiProblem;
 use super::steer::SteeringCommand;
 use super::{ServerState, start};
-use crate::app::deleted_id::refuse_if_deleted;
-use crate::app::failure::Failure;
 use crate::app::follow_up::{Resolved, withdraw_replaced};
 use crate::app::request::Submission;
-use crate::app::trust::is_operators;
 use crate::app::unfinished::Replacement;
 use crate::domain::ids::UpdateId;
+use crate::event::UpdateRequested;
 use crate::store::tracked::Tracked;
 use crate::update::follow_up::{FollowUp, Instruction, Meaning, Verb};
 
-/// The body of a request for the plan of a retry.
+/// The body of a request for the plan of a retry or a rollback.
 #[derive(Debug, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -33,20 +32,25 @@ pub(super) struct RetryPlanBody {
     why: Option<String>,
 }
 
-/// Plans the update that `retry` of `ended` would start.
-pub(super) async fn plan_retry(
+/// Plans the update that `retry` or `rollback` of `ended` would start.
+pub(super) async fn plan(
     server: &ServerState,
     caller: &Caller,
+    command: SteeringCommand,
     ended: &Tracked,
     body: Result<Json<RetryPlanBody>, JsonRejection>,
 ) -> Result<Plan, ApiProblem> {
-    let by = Some(caller.authorize(SteeringCommand::Retry, ended.state())?.to_owned());
+    let by = Some(caller.authorize(command, ended.state())?.to_owned());
     let Json(RetryPlanBody { waive, why }) = body.map_err(|error| ApiProblem::invalid_body(error, "{}"))?;
     let without_a_plan = |found: String| {
-        ApiProblem::new(StatusCode::CONFLICT, format!("{found}, so a retry has no plan"), "check its current status")
+        ApiProblem::new(
+            StatusCode::CONFLICT,
+            format!("{found}, so a {command} has no plan"),
+            "check its current status",
+        )
     };
 
-    let instruction = Instruction { verb: Verb::Retry(ended.update), by, why };
+    let instruction = Instruction { verb: verb_of(command, ended), by, why };
     let warn = |warning: &str| tracing::warn!("{warning}");
     let resolved = Resolved::of_named(&instruction, ended.clone(), &*server.log, &*server.clock, warn).await?;
     let follow_up = match &resolved.resolution.meaning {
@@ -56,9 +60,10 @@ pub(super) async fn plan_retry(
         Meaning::Refuse(refusal) => return Err(resolved.refuse(refusal).into()),
     };
 
-    let request = follow_up.request.clone();
+    let request = &follow_up.request;
     let waivers = start::waivers(&waive, None, request.by.as_deref(), request.why.as_deref())?;
-    let mut plan = plan::make(server, caller, &Submission::new(request, waivers), Replacement::CancelFirst).await?;
+    let submission = Submission::of_follow_up(follow_up, waivers);
+    let mut plan = plan::make(server, caller, &submission, Replacement::CancelFirst).await?;
     plan.caveats.extend(resolved.caveat(follow_up).into_iter().chain(resolved.lost_start_time(follow_up)));
     Ok(plan)
 }
@@ -71,31 +76,6 @@ pub(super) struct NewUpdate {
 }
 
 impl NewUpdate {
-    /// The response to an earlier copy of the command, if that has started the update. The instruction may mean
-    /// something else by now, so it is not resolved again.
-    pub async fn first_response(
-        &self,
-        server: &ServerState,
-        subject: &Tracked,
-        instruction: &Instruction,
-    ) -> Result<Option<Response>, ApiProblem> {
-        let Some(id) = self.id else { return Ok(None) };
-        refuse_if_deleted(&*server.log, id).await?;
-        let existing = Tracked::read_if_any(&*server.log, &*server.clock, id).await.map_err(Failure::from)?;
-        if existing.is_empty() {
-            return Ok(None);
-        }
-
-        if !is_result_of(&existing, subject, instruction) {
-            return Err(start::id_in_use(id));
-        }
-        // If the first request was interrupted before it listed the update, `start` completes it.
-        if !is_operators(&*server.log, &existing).await? {
-            return Ok(None);
-        }
-        start::respond_again(server, id).await.map(Some)
-    }
-
     pub async fn start(
         self,
         server: &ServerState,
@@ -112,16 +92,16 @@ impl NewUpdate {
         let mut submission = Submission::of_follow_up(follow_up, waivers);
         submission.request.plan_digest = self.plan_digest;
 
-        let withdrawing = async { Ok(withdraw_replaced(follow_up, &caller.log(&*server.log), &*server.clock).await?) };
+        let withdrawing =
+            |_| async { Ok(withdraw_replaced(follow_up, &caller.log(&*server.log), &*server.clock).await?) };
         start::request(server, caller, self.id, &submission, withdrawing).await
     }
 }
 
-/// Whether the same user has requested `existing` for the same purpose.
-fn is_result_of(existing: &Tracked, subject: &Tracked, instruction: &Instruction) -> bool {
-    let Some(request) = &existing.state().request else { return false };
+/// Whether the same user has made `request` for the same purpose.
+pub(super) fn is_result_of(request: &UpdateRequested, subject: &Tracked, instruction: &Instruction) -> bool {
     let Some(original) = &subject.state().request else { return false };
-    if existing.update == subject.update || request.cluster != original.cluster || request.by != instruction.by {
+    if request.cluster != original.cluster || request.by != instruction.by {
         return false;
     }
 

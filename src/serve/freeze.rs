@@ -1,4 +1,4 @@
-//! The API endpoints that set and lift a change freeze.
+//! The API endpoints that read, set and lift a change freeze.
 
 use axum::Json;
 use axum::extract::rejection::JsonRejection;
@@ -7,13 +7,12 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::ServerState;
-use super::permissions::{Caller, Permission};
+use super::permissions::Caller;
 use super::problem::ApiProblem;
-use super::start::cluster_list;
 use crate::app::freeze::{lift_freeze, replace_freeze};
 use crate::domain::ids::{ClusterName, Revision};
 use crate::ports::ReadError;
-use crate::store::freeze::read_freeze;
+use crate::store::freeze::{frozen, read_freeze};
 use crate::worker::{Freeze, Thaw};
 
 /// The body of a freeze or thaw request.
@@ -42,24 +41,21 @@ pub(super) struct Frozen {
     shortened: Option<Freeze>,
 }
 
-/// Sets a change freeze if `freezes` is true, and lifts it otherwise.
+/// Reads the cluster's freeze from its stream.
+pub(super) async fn read(server: &ServerState, cluster: ClusterName) -> Result<Json<Frozen>, ApiProblem> {
+    let frozen = frozen(&*server.log, &cluster, server.clock.wall()).await?;
+    Ok(Json(Frozen { frozen, shortened: None }))
+}
+
+/// Sets a change freeze if `freezes` is true, and lifts it otherwise. The caller has the permission `steer`.
 pub(super) async fn set_or_lift(
     server: &ServerState,
     caller: &Caller,
-    cluster: String,
+    cluster: ClusterName,
     freezes: bool,
     body: Result<Json<FreezeBody>, JsonRejection>,
 ) -> Result<Json<Frozen>, ApiProblem> {
-    let by = Some(caller.require(Permission::Steer)?.to_owned());
-    let cluster = ClusterName(cluster);
-    if !server.config.clusters.contains_key(&cluster) {
-        return Err(ApiProblem::new(
-            StatusCode::NOT_FOUND,
-            format!("unknown cluster `{cluster}`"),
-            cluster_list(&server.config),
-        ));
-    }
-
+    let by = Some(caller.name.clone());
     let tomorrow = server.clock.wall() + jiff::SignedDuration::from_hours(24);
     let example = format!(r#"{{"until": "{tomorrow:.0}", "why": "month-end run"}}"#);
     let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, &example))?;

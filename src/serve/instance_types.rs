@@ -1,5 +1,5 @@
-//! Reads the instance types and names of a cluster's nodes while clients request them, with at most one EC2 call a
-//! minute.
+//! Reads the instance types and names of a cluster's nodes while clients request them. A type changes only while
+//! its instance is stopped, so EC2 is asked when a node has a new process, and otherwise once a minute.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,29 +8,36 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::join_all;
-use jiff::Timestamp;
 
 use super::nodes::MAX_WAIT;
 use super::on_demand::{OnDemand, on_demand};
 use crate::domain::availability::{ClusterPoll, PolledNode};
-use crate::domain::ids::{Address, ClusterName, InstanceType, NodeName};
+use crate::domain::ids::{Address, ClusterName, InstanceType, NodeName, ProcessId};
 use crate::domain::instance::Instance;
 use crate::ports::{Clock, FleetError, Wanted};
 use crate::worker::ClusterHandle;
 
-const REFRESH_INTERVAL: Duration = Duration::from_mins(1);
+/// Minimum interval between the searches for a new process.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A client that keeps polling never gets to this age, and so never waits.
-const MAX_AGE: Duration = Duration::from_secs(90);
+/// Maximum age of a snapshot that is served without waiting.
+const MAX_AGE: Duration = Duration::from_secs(15);
 
-/// The types that EC2 reported.
+const DESCRIBE_INTERVAL: Duration = Duration::from_mins(1);
+
+/// What EC2 reported.
+#[derive(Clone, Default)]
 pub(super) struct InstanceTypes {
-    pub read_at: Timestamp,
-    pub by_node: BTreeMap<Address, InstanceType>,
+    /// The processes that were running before the call, each with its instance's type if that was found.
+    by_process: BTreeMap<ProcessId, Option<InstanceType>>,
     names: BTreeMap<Address, NodeName>,
 }
 
 impl InstanceTypes {
+    pub fn of(&self, node: &PolledNode) -> Option<&InstanceType> {
+        self.by_process.get(&node.process?)?.as_ref()
+    }
+
     /// The poll, in which the nodes without a configured address have the names that a plan would give them.
     pub fn named(&self, poll: &ClusterPoll) -> ClusterPoll {
         let mut poll = poll.clone();
@@ -50,19 +57,26 @@ pub(super) fn watch(
 ) -> OnDemand<InstanceTypes> {
     let (publisher, types) = on_demand(REFRESH_INTERVAL, MAX_AGE, clock.clone());
     tokio::spawn(async move {
+        let mut known = InstanceTypes::default();
+        let mut described_at = None;
         loop {
             publisher.requested().await;
             let Some(poll) = nodes.get_fresh(MAX_WAIT).await else { continue };
 
             let started = clock.now();
-            let read_at = clock.wall();
-            let instances = read(&cluster, &poll).await.unwrap_or_else(|error| {
-                tracing::warn!(cluster = %name, %error, "cannot read the instance types for the page");
-                BTreeMap::new()
-            });
-            let types = instances.iter().map(|(address, instance)| (address.clone(), instance.instance_type.clone()));
-            let names = names(&cluster, &instances);
-            publisher.publish(started, InstanceTypes { read_at, by_node: types.collect(), names });
+            let running = Vec::from_iter(poll.nodes.iter().filter_map(|node| Some((node.process?, &node.address))));
+            let has_restarted = running.iter().any(|(process, _)| !known.by_process.contains_key(process));
+            if has_restarted || described_at.is_none_or(|at| started.since(at) >= DESCRIBE_INTERVAL) {
+                let instances = read(&cluster, &poll).await.unwrap_or_else(|error| {
+                    tracing::warn!(cluster = %name, %error, "cannot read the instance types for the page");
+                    BTreeMap::new()
+                });
+                let type_of = |address| instances.get(address).map(|instance| instance.instance_type.clone());
+                let by_process = running.iter().map(|(process, address)| (*process, type_of(*address))).collect();
+                known = InstanceTypes { by_process, names: names(&cluster, &instances) };
+                described_at = Some(started);
+            }
+            publisher.publish(started, known.clone());
             // This result also serves the requests that arrived during the read.
             publisher.requested().now_or_never();
         }

@@ -5,9 +5,10 @@
 //! the worker.
 
 mod access;
-mod attention;
+mod actions;
 mod bookings;
 mod cache;
+mod calendar;
 mod call_metrics;
 mod effects;
 mod events;
@@ -149,7 +150,7 @@ struct ServerState {
     cache: OnDemand<UpdateCache>,
     /// Requests that were rejected before a worker was assigned.
     rejected: OnDemand<Option<Vec<Summary>>>,
-    bookings: OnDemand<bookings::Bookings>,
+    calendars: OnDemand<calendar::Calendars>,
     /// The latest poll of each cluster's nodes.
     clusters: BTreeMap<ClusterName, OnDemand<ClusterPoll>>,
     /// The instance types of each cluster that has an entry in `handles`.
@@ -185,7 +186,7 @@ impl ServerState {
 
         let cache = cache::spawn(config.clone(), me.clone(), log.clone(), clock.clone());
         let rejected = rejected::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
-        let bookings = bookings::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
+        let calendars = calendar::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
         Arc::new(Self {
             me,
             config,
@@ -195,7 +196,7 @@ impl ServerState {
             calls,
             cache,
             rejected,
-            bookings,
+            calendars,
             clusters,
             instance_types,
             handles,
@@ -212,10 +213,14 @@ impl ServerState {
 
     /// Returns an update with its history, from the cache or else from its stream.
     async fn update(&self, update: UpdateId) -> Result<LoadedUpdate, ApiProblem> {
-        if let Some(loaded) = self.cache().await.0.loaded(update) {
-            return Ok(loaded.clone());
+        match self.cache().await.0.loaded(update) {
+            Some(loaded) => Ok(loaded.clone()),
+            None => self.read(update).await,
         }
+    }
 
+    /// Reads an update from its stream. A command and its result must not depend on the cache, which can be seconds old.
+    async fn read(&self, update: UpdateId) -> Result<LoadedUpdate, ApiProblem> {
         let mut tracked = Tracked::empty(update);
         if tracked.catch_up(&*self.log, &*self.clock).await? == 0 {
             return Err(ApiProblem::new(
@@ -227,10 +232,9 @@ impl ServerState {
         Ok(LoadedUpdate::of(tracked, &self.config.scope()))
     }
 
-    /// Like [`Self::update`], with the status that `status` shows. The nodes are polled only if it has a problem.
-    async fn status(&self, update: UpdateId) -> Result<(LoadedUpdate, UpdateStatus), ApiProblem> {
+    /// The status that `status` shows. The nodes are polled only if the update has a problem.
+    async fn status(&self, loaded: &mut LoadedUpdate) -> UpdateStatus {
         let clock = &*self.clock;
-        let mut loaded = self.update(update).await?;
         // The cache has only the active update and the latest.
         if !loaded.reader.has_read() {
             loaded.reader.read_or_log(&loaded.tracked, &*self.log, clock).await;
@@ -243,7 +247,7 @@ impl ServerState {
             // An old poll could show the node before it went down.
             status = loaded.status(cluster.get_fresh(nodes::MAX_WAIT).await.as_deref(), clock);
         }
-        Ok((loaded, status))
+        status
     }
 }
 

@@ -7,12 +7,12 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::{attention, cache, follow_up, freeze, plan, problem, routes, start, steer, view};
+use super::{bookings, cache, follow_up, freeze, plan, problem, routes, start, steer, view};
 use crate::event::{Operation, Reason};
 use crate::lifecycle::state::Verdict;
 use crate::update::Warning;
 use crate::views::update_state::UpdateState;
-use crate::views::{members, notice, operator_actions, progress, steps, trouble, why};
+use crate::views::{attention, members, notice, operator_actions, progress, steps, trouble, why};
 use crate::worker::Freeze;
 
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/serve/openapi.json");
@@ -155,6 +155,7 @@ fn requests() -> Value {
         .with::<start::StartBody>("Request")
         .with::<steer::SteeringBody>("Asked")
         .with::<follow_up::RetryPlanBody>("RetryPlanRequest")
+        .with::<bookings::MoveBody>("AskedToMove")
         .with::<freeze::FreezeBody>("AskedToFreeze")
         .finish();
 
@@ -189,6 +190,7 @@ fn responses() -> Value {
         .with::<routes::Clusters>("Clusters")
         .with::<view::ClusterView>("Cluster")
         .with::<attention::AttentionItem>("AttentionItem")
+        .with::<bookings::BookingView>("Booking")
         .with::<view::NodeView>("Node")
         .with::<view::OutOfService>("OutOfService")
         .with::<routes::Updates>("Updates")

@@ -8,9 +8,11 @@ use axum::http::StatusCode;
 use serde::Serialize;
 
 use super::ServerState;
+use super::bookings::BookingView;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use super::start::{StartBody, parse_body, require_configured};
+use crate::app::bookings::read_forecasts;
 use crate::app::first_write::of_probe;
 use crate::app::plan::{PlanTarget, build_plan};
 use crate::app::queue::updates_ahead;
@@ -61,6 +63,11 @@ pub(super) struct Plan {
     /// The request's fallback types.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     fallback_types: Vec<InstanceType>,
+    /// Whether a node would be changed. Also true for a booking, because the nodes may differ when it starts.
+    has_work: bool,
+    /// The cluster's bookings, and what would become of them after this update.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    bookings: Vec<BookingView>,
     /// How a retry differs from what its user may expect.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<&'static str>,
@@ -138,11 +145,19 @@ pub(super) async fn make(
     let target = PlanTarget { cluster: handle, neighbours: &others };
     // This server is part of a running worker, so the check for a missing worker is unnecessary.
     let refusal = probe_refusal(server, &submission.request.spec, cluster);
-    let (view, sizes) =
-        build_plan(submission, replacement, &server.commands, target, &*server.log, &server.clock, refusal).await;
+    let (log, clock) = (&*server.log, &*server.clock);
+    let ((view, sizes), queued, bookings) = tokio::join!(
+        Box::pin(build_plan(submission, replacement, &server.commands, target, log, &server.clock, refusal)),
+        updates_ahead(log, clock, &server.config, cluster),
+        Box::pin(read_forecasts(cluster, Some(request), log, clock)),
+    );
+    // A refused plan reports an unreadable event store itself.
+    let bookings = if view.is_refused() { bookings.unwrap_or_default() } else { bookings? };
     Ok(Plan {
         sizes,
-        queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,
+        queued,
+        has_work: view.has_work(),
+        bookings: BookingView::all(&bookings, caller, clock),
         begins: not_yet(request, now, jiff::tz::TimeZone::UTC),
         opens: openings(request, now),
         hint: size_hint(&view.reasons, request),

@@ -3,9 +3,11 @@
 use serde::Serialize;
 
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::verdict::MemberVerdict;
 use crate::event::{PlannedMember, Role};
 use crate::lifecycle::state::{State, Step};
-use crate::plan::rank;
+use crate::plan::Standing;
+use crate::views::members::Member;
 use crate::views::status::Status;
 
 #[derive(Debug, Serialize)]
@@ -21,7 +23,7 @@ pub(super) struct RollbackStep {
     pub to_type: InstanceType,
 }
 
-/// The nodes that a rollback would resize, in the order that follows from `status`.
+/// The nodes that a rollback would resize, in the planner's order for the roles and outages in `status`.
 pub(super) fn rollback_steps(state: &State, status: &Status) -> Vec<RollbackStep> {
     let members = nodes_to_roll_back(state).into_iter().filter_map(|node| state.member(node));
     let mut steps: Vec<RollbackStep> = members
@@ -35,13 +37,10 @@ pub(super) fn rollback_steps(state: &State, status: &Status) -> Vec<RollbackStep
         .collect();
 
     steps.sort_by_cached_key(|step| {
-        let role = step.role.unwrap_or(Role::Follower);
-        let is_down = status
-            .members
-            .iter()
-            .any(|member| member.name == step.node && member.is_down() && !member.restart_expected);
-        // A replica that is down goes last, and a voter that is down first.
-        (is_down && role == Role::ReadOnlyReplica, !is_down, rank(role), step.node.clone())
+        let is_down = |member: &Member| member.name == step.node && member.is_down() && !member.restart_expected;
+        let verdict = if status.members.iter().any(is_down) { MemberVerdict::Down } else { MemberVerdict::Serving };
+        let standing = Standing { role: step.role.unwrap_or(Role::Follower), verdict, restarted: false };
+        (standing.sort_key(true), step.node.clone())
     });
     steps
 }

@@ -22,14 +22,14 @@ use prometheus_client::encoding::prometheus_text::CONTENT_TYPE as METRICS;
 use serde::{Deserialize, Serialize};
 
 use super::access::{authenticate, authenticate_scraper};
-use super::attention::Sources;
-use super::cache::{ClusterUpdates, Summary, UpdateCache};
+use super::cache::{ClusterUpdates, LoadedUpdate, Summary, UpdateCache};
+use super::calendar::ClusterCalendar;
 use super::permissions::{Caller, Permission};
 use super::problem::{ApiProblem, MAX_BODY_KIB};
 use super::start::StartBody;
-use super::steer::{SteeringBody, carry_out, parse_command};
-use super::view::{ClusterView, EventView, UpdateView};
-use super::{ServerState, events, follow_up, freeze, links, metrics, nodes, page, plan, start};
+use super::steer::{SteeringBody, SteeringCommand, carry_out, parse_command};
+use super::view::{ClusterView, EventView, Sources, UpdateView};
+use super::{ServerState, bookings, events, follow_up, freeze, links, metrics, nodes, page, plan, start};
 use crate::app::names::{fresh_id, update_id};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
@@ -65,15 +65,17 @@ pub(super) fn router(server: Arc<ServerState>) -> Router {
             get(|| async { ([(CONTENT_TYPE, "application/json")], include_str!("openapi.json")) }),
         )
         .route("/api/clusters", get(clusters))
-        .route("/api/clusters/{name}/freeze", post(freeze))
+        .route("/api/clusters/{name}/freeze", get(frozen).post(freeze))
         .route("/api/clusters/{name}/thaw", post(thaw))
         .route("/api/plan", post(plan))
         .route("/api/updates", get(updates).post(start))
         .route("/api/updates/{id}", get(update).put(start_as))
         .route("/api/updates/{id}/history", get(history))
         .route("/api/updates/{id}/events", get(follow))
+        .route("/api/updates/{id}/move", post(move_booking))
         .route("/api/updates/{id}/report", get(report))
         .route("/api/updates/{id}/retry-plan", post(retry_plan))
+        .route("/api/updates/{id}/rollback-plan", post(rollback_plan))
         .route("/api/updates/{id}/timeline", get(timeline))
         .route("/api/updates/{id}/{command}", post(steer))
         .layer(DefaultBodyLimit::max(MAX_BODY_KIB << 10))
@@ -172,23 +174,21 @@ pub(super) struct Clusters {
 async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Extension<Caller>) -> Json<Clusters> {
     let types =
         server.instance_types.iter().map(|(name, types)| async move { (name, types.get_fresh(TYPES_TIMEOUT).await) });
-    let bookings = server.bookings.get(super::cache::MAX_WAIT);
-    let rejected = server.rejected.get(super::cache::MAX_WAIT);
-    let ((cache, read), polls, types, bookings, rejected) =
-        tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT), join_all(types), bookings, rejected);
-    let rejected = rejected.map(|snapshot| snapshot.seen).unwrap_or_default();
-    let bookings = bookings.map(|snapshot| snapshot.seen).unwrap_or_default();
+    let calendars = server.calendars.get(super::cache::MAX_WAIT);
+    let ((cache, read), polls, types, calendars) =
+        tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT), join_all(types), calendars);
+    let calendars = calendars.map(|snapshot| snapshot.seen).unwrap_or_default();
 
-    let unread = ClusterUpdates::default();
+    let (no_updates, no_calendar) = (ClusterUpdates::default(), ClusterCalendar::default());
     let views = polls.iter().map(|(name, nodes)| {
         let sources = Sources {
             cluster: name,
-            updates: cache.clusters.get(name).unwrap_or(&unread),
-            bookings: bookings.get(name).map_or(&[], Vec::as_slice),
-            unassigned: rejected.as_deref().unwrap_or_default(),
+            updates: cache.clusters.get(name).unwrap_or(&no_updates),
+            calendar: calendars.get(name).unwrap_or(&no_calendar),
+            nodes: nodes.as_deref(),
+            types: types.iter().find(|(cluster, _)| cluster == name).and_then(|(_, types)| types.as_deref()),
         };
-        let types = types.iter().find(|(cluster, _)| cluster == name).and_then(|(_, types)| types.as_deref());
-        ClusterView::of(sources, nodes.as_deref(), types, &caller, &server.config, &*server.clock)
+        ClusterView::of(sources, &caller, &server)
     });
 
     Json(Clusters {
@@ -230,24 +230,14 @@ async fn updates(
     let Query(ListQuery { cluster, limit }) = query.map_err(|error| {
         ApiProblem::bad_request(error.body_text(), "use `cluster` with a name, and `limit` with a number")
     })?;
-    let wanted = cluster.map(ClusterName);
-    if let Some(name) = &wanted
-        && !server.clusters.contains_key(name)
-    {
-        return Err(ApiProblem::new(
-            StatusCode::NOT_FOUND,
-            format!("unknown cluster `{name}`"),
-            start::cluster_list(&server.config),
-        ));
-    }
-
+    let wanted = cluster.map(|name| configured(name, &server)).transpose()?;
     let is_wanted = |name: &ClusterName| wanted.as_ref().is_none_or(|wanted| wanted == name);
     let is_loading =
         |cache: &UpdateCache| cache.clusters.iter().any(|(name, updates)| is_wanted(name) && updates.is_loading());
     let cache = server.cache.get_when(LIST_TIMEOUT, |cache| !is_loading(cache));
-    let (cache, rejected, bookings) =
-        tokio::join!(cache, server.rejected.get(LIST_TIMEOUT), server.bookings.get(LIST_TIMEOUT));
-    let bookings = bookings.map(|snapshot| snapshot.seen).unwrap_or_default();
+    let (cache, rejected, calendars) =
+        tokio::join!(cache, server.rejected.get(LIST_TIMEOUT), server.calendars.get(LIST_TIMEOUT));
+    let calendars = calendars.map(|snapshot| snapshot.seen).unwrap_or_default();
     let loading = cache.as_ref().is_none_or(|cache| is_loading(&cache.seen)) || rejected.is_none();
     let cache = cache.map(|snapshot| snapshot.seen).unwrap_or_default();
     let rejected = rejected.map(|snapshot| snapshot.seen).unwrap_or_default();
@@ -263,8 +253,8 @@ async fn updates(
         rejected.iter().flatten().filter(|request| is_wanted(&request.cluster) && !is_listed(request.update));
     let rejected: Vec<Summary> = rejected.cloned().collect();
     summaries.extend(rejected);
-    for (name, booked) in bookings.iter().filter(|(name, _)| is_wanted(name)) {
-        for tracked in booked.iter().map(|forecast| &forecast.tracked) {
+    for (name, calendar) in calendars.iter().filter(|(name, _)| is_wanted(name)) {
+        for tracked in calendar.bookings.iter().map(|forecast| &forecast.tracked) {
             if summaries.iter().all(|summary| summary.update != tracked.update) {
                 summaries.push(Summary::of(name, tracked, &*server.clock));
             }
@@ -276,17 +266,33 @@ async fn updates(
     Ok(Json(Updates { complete, loading, updates: summaries }))
 }
 
+/// Loads an update. `Cache-Control: no-cache` asks for its stream as it is now.
+async fn load(server: &ServerState, path: Id, headers: &HeaderMap) -> Result<LoadedUpdate, ApiProblem> {
+    if headers.get(CACHE_CONTROL).is_some_and(|value| value == "no-cache") {
+        server.read(id(path)?).await
+    } else {
+        server.update(id(path)?).await
+    }
+}
+
 async fn update(
     State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     path: Id,
+    headers: HeaderMap,
 ) -> Result<Json<UpdateView>, ApiProblem> {
-    let (loaded, account) = server.status(id(path)?).await?;
+    let mut loaded = load(&server, path, &headers).await?;
+    let account = server.status(&mut loaded).await;
+    loaded.resolve_follow_ups(&*server.log, &*server.clock).await;
     Ok(Json(UpdateView::of(&loaded, account, &caller)))
 }
 
-async fn history(State(server): State<Arc<ServerState>>, path: Id) -> Result<Json<Vec<EventView>>, ApiProblem> {
-    let loaded = server.update(id(path)?).await?;
+async fn history(
+    State(server): State<Arc<ServerState>>,
+    path: Id,
+    headers: HeaderMap,
+) -> Result<Json<Vec<EventView>>, ApiProblem> {
+    let loaded = load(&server, path, &headers).await?;
     let history = &loaded.tracked.history;
     Ok(Json(history.recorded().iter().map(|recorded| EventView::of(recorded, history)).collect()))
 }
@@ -306,13 +312,18 @@ async fn start(
 /// A cluster name in a URL path.
 type Name = Result<Path<String>, PathRejection>;
 
+async fn frozen(State(server): State<Arc<ServerState>>, name: Name) -> Result<Json<freeze::Frozen>, ApiProblem> {
+    freeze::read(&server, cluster_name(name, &server)?).await
+}
+
 async fn freeze(
     State(server): State<Arc<ServerState>>,
     Extension(caller): Extension<Caller>,
     name: Name,
     body: Result<Json<freeze::FreezeBody>, JsonRejection>,
 ) -> Result<Json<freeze::Frozen>, ApiProblem> {
-    freeze::set_or_lift(&server, &caller, cluster_name(name)?, true, body).await
+    caller.require(Permission::Steer)?;
+    freeze::set_or_lift(&server, &caller, cluster_name(name, &server)?, true, body).await
 }
 
 async fn thaw(
@@ -321,12 +332,25 @@ async fn thaw(
     name: Name,
     body: Result<Json<freeze::FreezeBody>, JsonRejection>,
 ) -> Result<Json<freeze::Frozen>, ApiProblem> {
-    freeze::set_or_lift(&server, &caller, cluster_name(name)?, false, body).await
+    caller.require(Permission::Steer)?;
+    freeze::set_or_lift(&server, &caller, cluster_name(name, &server)?, false, body).await
 }
 
-fn cluster_name(path: Name) -> Result<String, ApiProblem> {
+fn cluster_name(path: Name, server: &ServerState) -> Result<ClusterName, ApiProblem> {
     let Path(name) = path.map_err(|error| ApiProblem::bad_request(error.body_text(), "use a cluster name"))?;
-    Ok(name)
+    configured(name, server)
+}
+
+fn configured(name: String, server: &ServerState) -> Result<ClusterName, ApiProblem> {
+    let name = ClusterName(name);
+    if server.config.clusters.contains_key(&name) {
+        return Ok(name);
+    }
+    Err(ApiProblem::new(
+        StatusCode::NOT_FOUND,
+        format!("unknown cluster `{name}`"),
+        start::cluster_list(&server.config),
+    ))
 }
 
 async fn plan(
@@ -343,8 +367,27 @@ async fn retry_plan(
     path: Id,
     body: Result<Json<follow_up::RetryPlanBody>, JsonRejection>,
 ) -> Result<Json<plan::Plan>, ApiProblem> {
-    let loaded = server.update(id(path)?).await?;
-    Box::pin(follow_up::plan_retry(&server, &caller, &loaded.tracked, body)).await.map(Json)
+    let loaded = server.read(id(path)?).await?;
+    Box::pin(follow_up::plan(&server, &caller, SteeringCommand::Retry, &loaded.tracked, body)).await.map(Json)
+}
+
+async fn rollback_plan(
+    State(server): State<Arc<ServerState>>,
+    Extension(caller): Extension<Caller>,
+    path: Id,
+    body: Result<Json<follow_up::RetryPlanBody>, JsonRejection>,
+) -> Result<Json<plan::Plan>, ApiProblem> {
+    let loaded = server.read(id(path)?).await?;
+    Box::pin(follow_up::plan(&server, &caller, SteeringCommand::Rollback, &loaded.tracked, body)).await.map(Json)
+}
+
+async fn move_booking(
+    State(server): State<Arc<ServerState>>,
+    Extension(caller): Extension<Caller>,
+    path: Id,
+    body: Result<Json<bookings::MoveBody>, JsonRejection>,
+) -> Result<Response, ApiProblem> {
+    Box::pin(bookings::move_to(&server, &caller, id(path)?, body)).await
 }
 
 async fn start_as(
@@ -383,7 +426,8 @@ async fn report(
     query: Result<Query<TimeZoneQuery>, QueryRejection>,
 ) -> Result<Response, ApiProblem> {
     let zone = zone(query)?;
-    let (loaded, account) = server.status(id(path)?).await?;
+    let mut loaded = server.update(id(path)?).await?;
+    let account = server.status(&mut loaded).await;
 
     let html = crate::report::render(&account, &loaded.tracked.history, server.clock.wall(), zone.as_ref());
     let name = format!("attachment; filename=\"update-{}.html\"", loaded.tracked.update);
@@ -416,9 +460,9 @@ async fn steer(
     let update = id(Ok(Path(update)))?;
     let command = parse_command(&name)?;
 
-    let loaded = server.update(update).await?;
+    let loaded = server.read(update).await?;
     caller.authorize(command, loaded.tracked.state())?;
 
     let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, r#"{"why": "month-end run"}"#))?;
-    Box::pin(carry_out(&server, &caller, loaded.tracked, command, body)).await
+    Box::pin(carry_out(&server, &caller, &loaded.tracked, command, body)).await
 }

@@ -16,13 +16,17 @@ use super::ServerState;
 use super::links::link;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
+use crate::app::deleted_id::refuse_if_deleted;
+use crate::app::failure::Failure;
 use crate::app::planned_later::{is_planned_later, lasting_findings};
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::app::response::{await_response, rejection};
 use crate::app::submit::{NotSubmitted, SeenCluster, Submitted, submit};
+use crate::app::trust::is_operators;
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, UpdateId};
-use crate::event::CheckWaived;
+use crate::domain::ids::{ClusterName, NodeTypes, UpdateId};
+use crate::event::{CheckWaived, UpdateRequested};
+use crate::store::tracked::Tracked;
 
 /// Time to wait for the worker's response. It is short because clients may have short timeouts, and a worker rejects a
 /// request immediately if another update is active.
@@ -98,8 +102,9 @@ pub(super) fn require_configured(cluster: &ClusterName, config: &Config) -> Resu
     Err(ApiProblem::unprocessable(format!("unknown cluster `{cluster}`"), cluster_list(config)))
 }
 
-/// Checks the permissions that a request needs in addition to `start`.
-fn authorize_submission(caller: &Caller, submission: &Submission) -> Result<(), ApiProblem> {
+/// Checks the permissions that a request needs.
+pub(super) fn authorize(caller: &Caller, submission: &Submission) -> Result<(), ApiProblem> {
+    caller.require(Permission::Start)?;
     caller.authorize_operation(&submission.request.spec)?;
     if !submission.waivers.is_empty() {
         caller.require(Permission::Waive)?;
@@ -120,48 +125,74 @@ pub(super) async fn start(
 ) -> Result<Response, ApiProblem> {
     let by = caller.require(Permission::Start)?;
     let submission = parse_body(body)?.into_submission(by, &server.config)?;
-    authorize_submission(caller, &submission)?;
+    authorize(caller, &submission)?;
     require_configured(&submission.request.cluster, &server.config)?;
 
-    let checking = async {
-        if is_planned_later(&submission.request, &*server.clock)
-            && let Some(handle) = server.handles.get(&submission.request.cluster)
-        {
-            match lasting_findings(&submission, &server.commands, handle, &*server.log, &server.clock).await {
-                Ok(found) if !found.refusals.is_empty() => return Err(NotSubmitted::Refused(found.refusals)),
-                Ok(_) => {}
-                Err(error) => tracing::warn!(%error, "a request was not checked against the cluster"),
-            }
-        }
-        Ok(())
-    };
-    request(server, caller, Some(update), &submission, checking).await
+    request(server, caller, Some(update), &submission, |_| check_if_planned_later(server, &submission)).await
 }
 
-/// Submits a request in the caller's name. `before_the_write` is awaited only if it is new, and valid.
-pub(super) async fn request(
+/// Refuses a request that a worker would reject too late for its author to correct it.
+pub(super) async fn check_if_planned_later(server: &ServerState, submission: &Submission) -> Result<(), NotSubmitted> {
+    if is_planned_later(&submission.request, &*server.clock)
+        && let Some(handle) = server.handles.get(&submission.request.cluster)
+    {
+        match lasting_findings(submission, &server.commands, handle, &*server.log, &server.clock).await {
+            Ok(found) if !found.refusals.is_empty() => return Err(NotSubmitted::Refused(found.refusals)),
+            Ok(_) => {}
+            Err(error) => tracing::warn!(%error, "a request was not checked against the cluster"),
+        }
+    }
+    Ok(())
+}
+
+/// The response to an earlier copy of a command, if that has requested the update `id`. The command may mean something
+/// else by now, so it is not carried out again.
+pub(super) async fn first_response(
+    server: &ServerState,
+    id: Option<UpdateId>,
+    is_its_request: impl FnOnce(&UpdateRequested) -> bool,
+) -> Result<Option<Response>, ApiProblem> {
+    let Some(id) = id else { return Ok(None) };
+    refuse_if_deleted(&*server.log, id).await?;
+    let existing = Tracked::read_if_any(&*server.log, &*server.clock, id).await.map_err(Failure::from)?;
+    if existing.is_empty() {
+        return Ok(None);
+    }
+
+    if !existing.state().request.as_ref().is_some_and(is_its_request) {
+        return Err(id_in_use(id));
+    }
+    // If the first request was interrupted before it listed the update, this one completes it.
+    if !is_operators(&*server.log, &existing).await? {
+        return Ok(None);
+    }
+    respond(server, id, Duration::ZERO).await.map(Some)
+}
+
+/// Submits a request in the caller's name. `before_the_write` gets the nodes' types, and is called only if the request is
+/// new, and valid.
+pub(super) async fn request<Check: Future<Output = Result<(), NotSubmitted>>>(
     server: &ServerState,
     caller: &Caller,
     id: Option<UpdateId>,
     submission: &Submission,
-    before_the_write: impl Future<Output = Result<(), NotSubmitted>>,
+    before_the_write: impl FnOnce(NodeTypes) -> Check,
 ) -> Result<Response, ApiProblem> {
     let cluster = &submission.request.cluster;
     let prepare = async {
-        before_the_write.await?;
-        Ok(match server.handles.get(cluster) {
+        let seen = match server.handles.get(cluster) {
             Some(handle) => SeenCluster::through(handle, &submission.request).await,
-            None => SeenCluster {
-                members: Vec::new(),
-                types: Default::default(),
-                terms: server.config.store_terms(cluster),
-            },
-        })
+            None => {
+                SeenCluster { members: Vec::new(), types: NodeTypes::new(), terms: server.config.store_terms(cluster) }
+            }
+        };
+        before_the_write(seen.types.clone()).await?;
+        Ok(seen)
     };
 
     let log = caller.log(&*server.log);
     match Box::pin(submit(id, submission, &server.commands, prepare, &log, &*server.clock)).await {
-        Ok(Submitted { update, is_repeat: true }) => respond_again(server, update).await,
+        Ok(Submitted { update, is_repeat: true }) => respond(server, update, Duration::ZERO).await,
         Ok(Submitted { update, is_repeat: false }) => respond(server, update, RESPONSE_TIMEOUT).await,
         Err(NotSubmitted::Refused(reasons)) => Err(reasons.into()),
         Err(NotSubmitted::InUse(update)) => Err(id_in_use(update)),
@@ -175,10 +206,6 @@ pub(super) async fn request(
         )),
         Err(NotSubmitted::Failed(failure)) => Err(failure.into()),
     }
-}
-
-pub(super) async fn respond_again(server: &ServerState, update: UpdateId) -> Result<Response, ApiProblem> {
-    respond(server, update, Duration::ZERO).await
 }
 
 fn path_of(update: UpdateId) -> String {

@@ -1,13 +1,11 @@
-//! The API's steering commands: parses them, lists those that apply, and carries them out.
-
-use std::sync::Arc;
+//! The API's steering commands: parses them, and carries them out.
 
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 
-use super::follow_up::NewUpdate;
+use super::follow_up::{NewUpdate, is_result_of};
 use super::permissions::Caller;
 use super::problem::ApiProblem;
 use super::{ServerState, start};
@@ -16,10 +14,10 @@ use crate::app::follow_up::Resolved;
 pub(super) use crate::app::steer::SteeringCommand;
 use crate::app::steer::{SteeringAction, SteeringError, action_for};
 use crate::domain::ids::{Revision, UpdateId};
-use crate::event::{Event, PauseRequested};
+use crate::event::Event;
 use crate::lifecycle::state::State;
 use crate::store::tracked::Tracked;
-use crate::update::follow_up::{self, Instruction, Meaning, Recent};
+use crate::update::follow_up::{Instruction, Meaning};
 use crate::update::{History, Update};
 use crate::views::update_state::UpdateState;
 
@@ -78,46 +76,6 @@ pub(super) fn pause_revision(history: &History) -> Option<Revision> {
 pub(super) fn awaited(state: &State) -> Option<Revision> {
     let approval = state.awaited.as_ref().map(|awaited| awaited.revision);
     approval.or_else(|| state.retryable_revision())
-}
-
-/// Returns the commands that apply to the update in its current state.
-pub(super) fn offered(tracked: &Tracked) -> Vec<SteeringCommand> {
-    SteeringCommand::ALL.into_iter().filter(|command| applies(*command, tracked)).collect()
-}
-
-fn applies(command: SteeringCommand, tracked: &Tracked) -> bool {
-    let folded = tracked.history.update();
-    let state = folded.state();
-    if state.end.is_some() {
-        return matches!(command, SteeringCommand::Retry | SteeringCommand::Rollback)
-            && can_follow_up(command, tracked);
-    }
-    if state.cancelled.is_some() {
-        return false;
-    }
-
-    match command {
-        SteeringCommand::Approve => state.awaited.is_some(),
-        SteeringCommand::Retry => state.retryable_revision().is_some(),
-        SteeringCommand::Resume => state.expected_pause().is_some(),
-        SteeringCommand::Pause => {
-            state.plan.is_some() && PauseRequested::default().takes_effect(state.expected_pause().as_ref())
-        }
-        SteeringCommand::Rollback => {
-            let has_node_to_undo = state.current.is_some() || state.to_roll_back().next().is_some();
-            folded.spec().operation.is_reversible() && state.rollback.is_none() && has_node_to_undo
-        }
-        SteeringCommand::Cancel => true,
-    }
-}
-
-/// Whether a `retry` or `rollback` of an ended update would be accepted.
-fn can_follow_up(command: SteeringCommand, tracked: &Tracked) -> bool {
-    let action = action_for(tracked.update, tracked.state(), command, None, None, None);
-    let Ok(SteeringAction::Resolve(instruction)) = action else { return false };
-    // The time matters only to another update that waits for its window.
-    follow_up::resolve(&instruction, Recent(&[tracked.as_recent()]), Default::default())
-        .is_ok_and(|resolution| !matches!(resolution.meaning, Meaning::Refuse(_)))
 }
 
 /// Refuses a command whose caller saw another state than the update has now.
@@ -184,15 +142,11 @@ fn outcome(
 pub(super) async fn carry_out(
     server: &ServerState,
     caller: &Caller,
-    mut tracked: Arc<Tracked>,
+    tracked: &Tracked,
     command: SteeringCommand,
     body: SteeringBody,
 ) -> Result<Response, ApiProblem> {
-    // The cache can be seconds old, and a worker does not check which pause a command means.
-    if command == SteeringCommand::Resume && body.pause_revision.is_some() {
-        Arc::make_mut(&mut tracked).catch_up(&*server.log, &*server.clock).await?;
-    }
-    require_as_seen(&tracked, command, &body)?;
+    require_as_seen(tracked, command, &body)?;
 
     let action = outcome(tracked.update, tracked.history.update(), command, &body, caller.name.clone())?;
     let new_update = NewUpdate { id: body.new_update, plan_digest: body.plan_digest, waive: body.waive };
@@ -201,7 +155,7 @@ pub(super) async fn carry_out(
             let revision = append_command(&caller.log(&*server.log), &*server.clock, tracked.update, &event).await?;
             Ok(accepted_response(revision))
         }
-        SteeringAction::Resolve(instruction) => resolve(server, caller, &tracked, &instruction, new_update).await,
+        SteeringAction::Resolve(instruction) => resolve(server, caller, tracked, &instruction, new_update).await,
     }
 }
 
@@ -212,7 +166,12 @@ async fn resolve(
     instruction: &Instruction,
     new_update: NewUpdate,
 ) -> Result<Response, ApiProblem> {
-    if let Some(response) = new_update.first_response(server, tracked, instruction).await? {
+    if new_update.id == Some(tracked.update) {
+        return Err(start::id_in_use(tracked.update));
+    }
+    if let Some(response) =
+        start::first_response(server, new_update.id, |request| is_result_of(request, tracked, instruction)).await?
+    {
         return Ok(response);
     }
 

@@ -4,14 +4,16 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::attention::{self, Attention, AttentionItem, Sources};
+use super::ServerState;
+use super::actions::{self, ClusterAction};
 use super::bookings::BookingView;
-use super::cache::LoadedUpdate;
+use super::cache::{ClusterUpdates, LoadedUpdate};
+use super::calendar::ClusterCalendar;
 use super::effects::{EffectContext, describe_effect};
 use super::instance_types::InstanceTypes;
 use super::permissions::{Caller, Permission};
 use super::rollback_steps::{RollbackStep, rollback_steps};
-use super::steer::{SteeringCommand, awaited, offered, pause_revision};
+use super::steer::{SteeringCommand, awaited, pause_revision};
 use crate::codec::event_data;
 use crate::config::Config;
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -21,10 +23,11 @@ use crate::domain::reason::DATA_LOST;
 use crate::event::Gate;
 use crate::lifecycle::state::Recorded;
 use crate::lifecycle::state::Verdict;
-use crate::ports::Clock;
 use crate::report::NodeStatus;
 use crate::update::{History, Update};
+use crate::views::Text;
 use crate::views::absence::Absence;
+use crate::views::attention::{Attention, AttentionItem};
 use crate::views::current_node::down_since;
 use crate::views::gate::Override;
 use crate::views::members::Member;
@@ -47,6 +50,11 @@ pub(super) struct UpdateView {
     what: String,
     /// The request, the state and the progress in one line.
     summary: String,
+    /// The parts of that line.
+    heading: Heading,
+    /// Who has paused the update, and why. It is present from the request for the pause on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pause: Option<Text>,
     /// Whether a pause waits for the current node to be finished.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pausing: bool,
@@ -92,6 +100,20 @@ pub(super) struct UpdateView {
     retry_skips: Option<&'static str>,
 }
 
+#[derive(Debug, Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+struct Heading {
+    /// The word with which `status` begins, such as `pausing`.
+    state: &'static str,
+    /// Such as `resize of prod to m6i.xlarge`.
+    subject: String,
+    /// Such as `running after 40s, 1 of 3 nodes updated`.
+    progress: String,
+    /// A clause such as `, about 3 min left`, or nothing.
+    time_left: String,
+}
+
 impl UpdateView {
     pub fn of(loaded: &LoadedUpdate, account: UpdateStatus, caller: &Caller) -> Self {
         let state = loaded.tracked.state();
@@ -99,8 +121,7 @@ impl UpdateView {
         let has_ended = state.end.is_some();
         let goes_forward = !has_ended && state.cancelled.is_none() && state.rollback.is_none();
 
-        let mut commands = offered(&loaded.tracked);
-        commands.retain(|command| caller.authorize(*command, state).is_ok());
+        let commands = actions::of_update(loaded, &account.later, caller);
         let skipped = gate_override(update);
         let may_roll_back = commands.contains(&SteeringCommand::Rollback);
         let rollback_steps = if may_roll_back { rollback_steps(state, &account.status) } else { Vec::new() };
@@ -121,6 +142,13 @@ impl UpdateView {
             recommended: recommended(&commands, &account, skipped.as_ref()),
             what: account.progress.what(),
             summary: account.progress.headline(),
+            heading: Heading {
+                state: account.heading_word(),
+                subject: account.progress.subject(),
+                progress: account.progress.status_in_words(),
+                time_left: account.progress.time_left(),
+            },
+            pause: account.pause_line().filter(|_| state.expected_pause().is_some()),
             pausing: account.progress.is_pausing(),
             not_before: state.request.as_ref().and_then(|request| request.not_before),
             upcoming_approval: account.upcoming_approval(),
@@ -161,11 +189,8 @@ fn recommended(
     if account.status.is_impaired() {
         return None;
     }
-    // A retry would repeat or undo a later update, or be refused. After a data loss, it would only skip the node.
-    let is_followed = account.done_by.is_some() || account.later.has_undone_it() || account.later.active.is_some();
-    let has_lost_data =
-        account.progress.verdict == Verdict::Failed && account.progress.code.as_deref() == Some(DATA_LOST);
-    if is_followed || has_lost_data {
+    // After a data loss, a retry would only skip the node.
+    if account.progress.verdict == Verdict::Failed && account.progress.code.as_deref() == Some(DATA_LOST) {
         return None;
     }
 
@@ -257,6 +282,7 @@ pub(super) struct NodeView {
     availability: Availability,
     /// Whether the node is out and no worker returns it to service, or its certificate cannot be verified.
     needs_attention: bool,
+    /// Absent unless the node responds, because the type of a stopped instance can change at any time.
     #[serde(skip_serializing_if = "Option::is_none")]
     instance_type: Option<InstanceType>,
     /// The server version in gossip.
@@ -316,6 +342,8 @@ pub(super) struct ClusterView {
     /// Whether the cluster has no update, or its latest completed or was cancelled before it selected a node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     idle: bool,
+    /// What the caller can do with the cluster.
+    commands: Vec<ClusterAction>,
     /// The names of the commands that the caller may request without arguments, and that are no hooks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     runnable: Vec<String>,
@@ -326,16 +354,19 @@ pub(super) struct ClusterView {
     update: Option<UpdateView>,
 }
 
+/// What the server has read about one cluster.
+pub(super) struct Sources<'a> {
+    pub cluster: &'a ClusterName,
+    pub updates: &'a ClusterUpdates,
+    pub calendar: &'a ClusterCalendar,
+    pub nodes: Option<&'a ClusterPoll>,
+    pub types: Option<&'a InstanceTypes>,
+}
+
 impl ClusterView {
-    pub fn of(
-        sources: Sources<'_>,
-        nodes: Option<&ClusterPoll>,
-        types: Option<&InstanceTypes>,
-        caller: &Caller,
-        config: &Config,
-        clock: &dyn Clock,
-    ) -> Self {
-        let Sources { cluster: name, updates, bookings, .. } = sources;
+    pub fn of(sources: Sources<'_>, caller: &Caller, server: &ServerState) -> Self {
+        let Sources { cluster: name, updates, calendar, nodes, types } = sources;
+        let (config, clock) = (&server.config, &*server.clock);
         let loaded = updates.active_or_latest();
         let is_planned = loaded.is_some_and(|loaded| loaded.tracked.state().plan.is_some());
         let named = match (nodes, types) {
@@ -350,20 +381,21 @@ impl ClusterView {
             Some(account) => account.status.clone(),
             None => Status::of(name, nodes, &History::default(), clock.wall()),
         };
-        status.add(attention::earlier_data_losses(updates, clock));
-        let attention = Attention::of(&status, account);
-        let needs_operator = attention::list(&status, attention, sources, clock);
+        let booked = calendar.bookings.iter().map(|booking| &booking.tracked);
+        let newer = booked.chain(loaded.map(|loaded| &*loaded.tracked));
+        let attention =
+            calendar.unsettled.add_to(&mut status, account.is_some_and(UpdateStatus::only_awaits_approval), newer);
         let out_of_service = match (account, loaded) {
             (Some(account), Some(loaded)) => out_of_service(account, &loaded.tracked.history),
             _ => Vec::new(),
         };
 
         let brief = status.brief();
-        let Status { headline, summary, members, notices, steps, .. } = status;
-        let last_change = updates.latest_with(|outline| outline.has_selected_a_node);
+        let Status { headline, summary, members, notices, steps, needs_operator, .. } = status;
+        let polled = |member: &Member| nodes.and_then(|poll| poll.node(&member.address));
         let node_view = |member: Member| NodeView {
-            instance_type: types.and_then(|types| instance_type(&member, types, last_change)),
-            version: nodes.and_then(|poll| poll.node(&member.address)).and_then(|node| node.version.clone()),
+            instance_type: types.zip(polled(&member)).and_then(|(types, node)| types.of(node)).cloned(),
+            version: polled(&member).and_then(|node| node.version.clone()),
             needs_attention: member.needs_attention()
                 || out_of_service.iter().any(|out| out.node == member.name && !out.comes_back),
             availability: member.availability,
@@ -395,7 +427,8 @@ impl ClusterView {
             out_of_service,
             idle: loaded.is_none_or(is_idle_after),
             runnable: if caller.permissions.contains(&Permission::Run) { runnable(name, config) } else { Vec::new() },
-            bookings: bookings.iter().filter_map(|forecast| BookingView::of(forecast, clock)).collect(),
+            commands: actions::of_cluster(server.handles.contains_key(name), updates.frozen.is_some(), caller),
+            bookings: BookingView::all(&calendar.bookings, caller, clock),
             update,
         }
     }
@@ -416,16 +449,4 @@ fn runnable(cluster: &ClusterName, config: &Config) -> Vec<String> {
         .iter()
         .filter(|(name, command)| command.may_run_on(cluster) && command.arguments.is_empty() && !is_hook(name));
     offered.map(|(name, _)| name.clone()).collect()
-}
-
-/// Returns the type that EC2 reported for a member, unless `update` may have changed it since.
-fn instance_type(member: &Member, types: &InstanceTypes, update: Option<&LoadedUpdate>) -> Option<InstanceType> {
-    if let Some(update) = update {
-        let state = update.tracked.state();
-        let has_newer_event = state.last_at.is_some_and(|at| at >= types.read_at);
-        if state.order.contains(&member.name) && has_newer_event {
-            return None;
-        }
-    }
-    types.by_node.get(&member.address).cloned()
 }

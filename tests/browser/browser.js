@@ -39,6 +39,13 @@ export async function newPage(browser, errors, options) {
   return page;
 }
 
+/** Opens the dialog of a button. */
+export async function open(/** @type {Page} */ page, /** @type {string} */ label) {
+  const dialog = page.getByRole('dialog');
+  await clickUntil(page.getByRole('button', { name: `${label}…` }), dialog);
+  return dialog;
+}
+
 /**
  * Plans and starts a resize. The form's default approval gate stops it before the leader.
  * @param {Page} page
@@ -47,8 +54,7 @@ export async function newPage(browser, errors, options) {
  * @returns {Promise<void>}
  */
 export async function startResize(page, type, reason) {
-  const dialog = page.getByRole('dialog');
-  await clickUntil(page.getByRole('button', { name: 'New update…' }), dialog);
+  const dialog = await open(page, 'New update');
   await dialog.getByLabel('Target instance type').fill(type);
   await dialog.getByRole('button', { name: 'Show plan' }).click();
   await dialog.getByLabel('Reason').fill(reason);
@@ -64,8 +70,8 @@ export async function startResize(page, type, reason) {
  * @returns {Promise<void>}
  */
 export async function perform(page, action, reason, confirmation = action) {
-  await clickUntil(page.getByRole('button', { name: `${action}…` }), page.getByRole('dialog'));
-  await page.getByRole('dialog').getByLabel('Reason').fill(reason);
+  const dialog = await open(page, action);
+  await dialog.getByLabel('Reason').fill(reason);
   await submit(page, confirmation);
 }
 

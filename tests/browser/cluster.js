@@ -1,5 +1,6 @@
 // Runs the real binary for a test: a simulated cluster, and a worker that serves the page.
 
+import assert from 'node:assert/strict';
 import { execFile, spawn } from 'node:child_process';
 import { randomInt, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
@@ -161,24 +162,6 @@ export class Cluster {
     return read();
   }
 
-  /** Has the simulated leader resign, and waits until another node leads and all nodes serve. */
-  async elect() {
-    /** @returns {Promise<{ name: string, address: string } | undefined>} */
-    const leader = async () => {
-      const { nodes } = (await this.asBob('clusters')).clusters[0];
-      if (!nodes.every((/** @type {{ serves: boolean }} */ node) => node.serves)) return undefined;
-      return nodes.find((/** @type {{ state: string }} */ node) => node.state === 'Leader');
-    };
-    let former = await leader();
-    await this.until('a leader', async () => (former ??= await leader()));
-    const { name, address } = former ?? {};
-    for (const path of ['priority/-1', 'resign']) {
-      const response = await fetch(`http://${address}/admin/node/${path}`, { method: 'POST' });
-      if (!response.ok) throw new Error(`POST ${path}: ${response.status} ${await response.text()}`);
-    }
-    await this.until('another leader', async () => ![name, undefined].includes((await leader())?.name));
-  }
-
   /** @returns {Promise<Update>} */
   update(/** @type {string} */ id) {
     return this.asBob(`updates/${id}`);
@@ -228,6 +211,11 @@ export class Cluster {
    */
   asBob(path, body) {
     return this.api(this.tokenWithoutRun, path, body);
+  }
+
+  /** Sends a request that the worker will reject. On a busy machine, the API responds before the worker does. */
+  async requestInVain(/** @type {object} */ request) {
+    await this.api(this.token, 'updates', request).catch((error) => assert.match(error.message, /was refused/));
   }
 
   #spawn(/** @type {string[]} */ ...args) {

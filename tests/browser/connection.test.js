@@ -37,6 +37,8 @@ test('the page shows whether it is live', { timeout: 600_000 }, async (t) => {
       assert.match(await page.getByRole('heading', { level: 1 }).innerText(), /^sim, last seen: \d of 4 nodes/);
       assert.equal(await page.locator('#nodes li', { hasText: 'last seen: ' }).count(), 4);
       assert.doesNotMatch(await page.locator('#nodes-section').innerText(), /now:/);
+      assert.match(await page.locator('#update').innerText(), /^Unknown Resize.*Last seen: running after/s);
+      assert.doesNotMatch(await page.locator('#summary').innerText(), /left/);
       const first = await banner.innerText();
       await banner.filter({ hasNotText: first }).waitFor();
     } finally {

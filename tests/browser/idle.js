@@ -117,7 +117,7 @@ export async function assertFailedPatch(page, cluster) {
 }
 
 /** Plans `audit` for a local time, and leaves the plan open. */
-async function planBooking(/** @type {Page} */ page, /** @type {string} */ time, hasGates = false) {
+async function planBooking(/** @type {Page} */ page, /** @type {string} */ time) {
   const dialog = page.getByRole('dialog');
   await openForm(page);
   await dialog.getByLabel('Operation').selectOption('Command: audit');
@@ -128,14 +128,14 @@ async function planBooking(/** @type {Page} */ page, /** @type {string} */ time,
   await dialog.getByLabel('Start time').fill(time);
   assert.ok(await dialog.getByText('in the time zone Europe/Madrid').isVisible());
   assert.ok(!(await dialog.getByLabel('Require approval').isChecked()));
-  await dialog.getByLabel('Wait for approval before each node').setChecked(hasGates);
+  await dialog.getByLabel('Wait for approval before each node').check();
   await dialog.getByRole('button', { name: 'Show plan' }).click();
   await dialog.getByText('Until then, other updates of sim can run').waitFor();
   await dialog.getByLabel('Reason').fill('booked');
 }
 
 /**
- * Cancels one booking, and has another run after an election. The page's time zone is Europe/Madrid.
+ * Makes a booking, and cancels it. The page's time zone is Europe/Madrid.
  * @param {Page} page
  * @param {Cluster} cluster
  * @returns {Promise<void>}
@@ -143,7 +143,7 @@ async function planBooking(/** @type {Page} */ page, /** @type {string} */ time,
 export async function assertBooking(page, cluster) {
   const year = new Date().getFullYear() + 1;
   await open(page, cluster);
-  await planBooking(page, `${year}-07-01T02:00`, true);
+  await planBooking(page, `${year}-07-01T02:00`);
   const [sent] = await Promise.all([
     page.waitForRequest((request) => request.method() === 'PUT'),
     submit(page, 'Schedule this update'),
@@ -153,23 +153,10 @@ export async function assertBooking(page, cluster) {
   assert.deepEqual([planDigest, gates], [undefined, ['eachNode']]);
 
   const bookings = page.getByRole('region', { name: 'Bookings' });
-  await bookings.getByText(`1 Jul ${year}, 02:00`).waitFor();
+  await bookings.getByText(`1 Jul ${year}, 02:00 (Europe/Madrid)`).waitFor();
   assert.match(await bookings.innerText(), /booked.*audit/is);
   assert.ok(await page.getByText(IDLE).isVisible());
 
   await perform(page, 'Cancel booking', 'not needed', 'Cancel the update');
   await bookings.waitFor({ state: 'hidden' });
-
-  // The browser's clock is six hours slow, so this booking is due as soon as the worker has it.
-  const HOUR_MS = 3_600_000;
-  await page.clock.setSystemTime(Date.now() - 6 * HOUR_MS);
-  const due = new Date(Date.now() - 0.05 * HOUR_MS).toLocaleString('sv', { timeZone: 'Europe/Madrid' });
-  await planBooking(page, due.slice(0, 16).replace(' ', 'T'));
-  await cluster.elect();
-  const previous = await cluster.updateId();
-  await submit(page, 'Schedule this update');
-  await cluster.until('the booking to be admitted', async () => (await cluster.updateId()) !== previous);
-  const id = await cluster.updateId();
-  await cluster.until('the booking to end', async () => (await cluster.update(id)).verdict !== 'running');
-  assert.equal((await cluster.update(id)).verdict, 'completed');
 }

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { clickUntil, DESKTOP, launch, newPage, PHONE, submit } from './browser.js';
+import { DESKTOP, launch, newPage, open, PHONE, submit } from './browser.js';
 import { Cluster } from './cluster.js';
 import { FailingProxy } from './proxy.js';
 
@@ -11,13 +11,6 @@ import { FailingProxy } from './proxy.js';
 
 const HOUR_MS = 3_600_000;
 const inHours = (/** @type {number} */ hours) => new Date(Date.now() + hours * HOUR_MS).toISOString();
-
-/** Opens the dialog of a button. */
-async function open(/** @type {Page} */ page, /** @type {string} */ label) {
-  const dialog = page.getByRole('dialog');
-  await clickUntil(page.getByRole('button', { name: `${label}…` }), dialog);
-  return dialog;
-}
 
 /** Confirms the open dialog after `change`, which the page has not seen. Then lets the page see it. */
 async function assertRefusedAfter(
@@ -32,16 +25,12 @@ async function assertRefusedAfter(
   await page.getByText('since you opened this dialog').waitFor();
 }
 
-/** Sends a request that the worker will reject. On a busy machine, the API responds before the worker does. */
-async function requestInVain(/** @type {Cluster} */ cluster, /** @type {object} */ request) {
-  await cluster.api(cluster.token, 'updates', request).catch((error) => assert.match(error.message, /was refused/));
-}
-
 const countUpdates = async (/** @type {Cluster} */ cluster) => (await cluster.asBob('updates')).updates.length;
 
 async function assertFreezes(/** @type {Scene} */ scene) {
   const { page, cluster } = scene;
-  const freeze = (/** @type {string} */ why) => cluster.asBob('clusters/sim/freeze', { until: inHours(72), why });
+  const until = inHours(72);
+  const freeze = (/** @type {string} */ why) => cluster.asBob('clusters/sim/freeze', { until, why });
   const dialog = await open(page, 'Freeze');
   await dialog.getByLabel('Freeze until').fill(inHours(1).slice(0, 16));
   await dialog.getByLabel('Reason').fill('   ');
@@ -50,6 +39,13 @@ async function assertFreezes(/** @type {Scene} */ scene) {
   await assertRefusedAfter(scene, 'Freeze', () => freeze('month-end'));
   assert.match(await dialog.innerText(), /by bob.*: “month-end”\. Your freeze will replace that one/);
   await dialog.getByRole('button', { name: 'Close' }).click();
+
+  await open(page, 'Change freeze');
+  assert.equal(await dialog.getByLabel('Freeze until').inputValue(), until.slice(0, 16));
+  await dialog.getByLabel('Freeze until').fill(inHours(96).slice(0, 16));
+  await dialog.getByLabel('Reason').fill('a day longer');
+  await submit(page, 'Freeze');
+  await page.locator('#frozen', { hasText: 'a day longer' }).waitFor();
 
   await open(page, 'Thaw');
   await assertRefusedAfter(scene, 'Thaw', () => freeze('audit'));
@@ -67,11 +63,12 @@ async function assertLostResponse(/** @type {Scene} */ { page, cluster, proxy },
   await dialog.getByText(/This leaves out 2 nodes: esdb-\d, esdb-\d\./).waitFor();
   await dialog.getByLabel('Reason').fill('once');
 
-  proxy.losesNextResponse = true;
+  Object.assign(proxy, { losesNextResponse: true, losesStreams: true });
   await assert.rejects(submit(page, 'Start this plan'), /502/);
-  await dialog.getByText('unknown whether the update has started').waitFor();
+  await dialog.getByText('The result is unknown. Confirming again is safe').waitFor();
   await cluster.untilEnded(await cluster.updateId());
   await submit(page, 'Start this plan');
+  proxy.losesStreams = false;
   assert.equal(await countUpdates(cluster), 1);
 
   await open(page, 'New update');
@@ -109,7 +106,7 @@ async function assertDialogsFollow(/** @type {Scene} */ scene, /** @type {string
     });
     await cluster.untilEnded(id);
   });
-  assert.equal(await dialog.getByRole('listitem').count(), 2);
+  await dialog.locator('.planned li').nth(1).waitFor();
   assert.match(await dialog.innerText(), /A separate update will do this/);
   assert.equal(await countUpdates(cluster), 2, 'no rollback has started');
   await dialog.getByRole('button', { name: 'Close' }).click();
@@ -121,7 +118,7 @@ async function assertRetryShowsPlan(/** @type {Scene} */ { page, cluster }, /** 
   const run = { cluster: 'sim', strategy: 'Command', run: { command: 'audit' }, nodes: [node] };
   const { digest: ofAllNodes } = await cluster.api(cluster.token, 'plan', { ...run, nodes: undefined });
   const booking = { ...run, notBefore: inHours(-0.05), planDigest: ofAllNodes };
-  await requestInVain(cluster, booking);
+  await cluster.requestInVain(booking);
   await page.locator('#alerts', { hasText: /Booked .*audit.* was rejected/ }).waitFor();
 
   const before = await countUpdates(cluster);
@@ -142,7 +139,7 @@ async function assertProblemsStay(/** @type {Scene} */ { page, cluster, proxy },
   await page.goto(`${proxy.url}#token=${cluster.token}`);
   await page.waitForURL(/#staging$/);
   await cluster.untilEnded(failing);
-  await requestInVain(cluster, { ...request, targetInstanceType: 'm6i.xlarg' });
+  await cluster.requestInVain({ ...request, targetInstanceType: 'm6i.xlarg' });
 
   await page.locator('#title', { hasText: 'rejected' }).waitFor();
   assert.match(await page.getByRole('heading', { level: 1 }).innerText(), /^staging:/);
@@ -154,6 +151,7 @@ async function assertProblemsStay(/** @type {Scene} */ { page, cluster, proxy },
   await page.getByText('This is not the cluster’s current update').waitFor();
   assert.deepEqual(await page.locator('#commands button').allInnerTexts(), ['Roll back…']);
   const dialog = await open(page, 'Roll back');
+  await dialog.getByRole('heading', { name: 'Ready to start' }).waitFor();
   assert.equal(await dialog.getByText('m6i.xlarge → m6i.large').count(), 2, 'no type from before the resize is used');
   await dialog.getByRole('button', { name: 'Close' }).click();
   assert.match(await page.locator('#clusters .alarm').innerText(), /^staging\s*esdb-1 LOST ITS DATA, and 1 more$/);

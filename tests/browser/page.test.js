@@ -106,7 +106,7 @@ async function assertGate(/** @type {Page} */ page) {
   assert.deepEqual(await buttons.allTextContents(), ['Pause…', 'Roll back…', 'Cancel…']);
   const tops = await buttons.evaluateAll((all) => all.map((button) => button.getBoundingClientRect().top));
   assert.equal(new Set(tops).size, 1, 'one row');
-  assert.deepEqual(await page.locator('#cluster-commands button').allTextContents(), ['Freeze…']);
+  assert.deepEqual(await page.locator('#cluster-commands button').allTextContents(), ['New update…', 'Freeze…']);
   const bottom = await page.locator('#update').evaluate((e) => e.getBoundingClientRect().bottom + scrollY);
   assert.ok(bottom <= PHONE.height, `the update's card ends at ${bottom}`);
 

@@ -17,6 +17,8 @@ export class FailingProxy {
   holdsStatus = false;
   /** Whether the next write reaches the worker, and its response is lost. */
   losesNextResponse = false;
+  /** Whether the reads fail with which the page looks for the result of a write. */
+  losesStreams = false;
 
   /** @type {Reply | undefined} */
   #status;
@@ -43,8 +45,10 @@ export class FailingProxy {
     const { method, url = '/' } = request;
     const isStatus = url === '/api/clusters';
     if (this.reply) return this.reply;
+    if (this.losesStreams && request.headers['cache-control']) return BAD_GATEWAY;
 
-    const headers = { authorization: request.headers.authorization ?? '', 'content-type': 'application/json' };
+    const { authorization = '', 'cache-control': cacheControl = '' } = request.headers;
+    const headers = { authorization, 'cache-control': cacheControl, 'content-type': 'application/json' };
     const body = method === 'GET' ? undefined : await buffer(request);
     const response = await fetch(worker + url.slice(1), { method, headers, body });
     const reply = {
@@ -55,7 +59,7 @@ export class FailingProxy {
 
     if (isStatus && this.holdsStatus && this.#status) return this.#status;
     if (isStatus) this.#status = reply;
-    if (method === 'GET' || !this.losesNextResponse) return reply;
+    if (method === 'GET' || url.endsWith('plan') || !this.losesNextResponse) return reply;
     this.losesNextResponse = false;
     return BAD_GATEWAY;
   }

@@ -193,7 +193,7 @@ async fn the_api_conforms_to_its_openapi_document() {
         let schema = schema_of(&responses["200"]);
         if !schema.is_null() && path != "/api/openapi.json" {
             for update in [first.update, second.update] {
-                served.json(&path.replace("{id}", &update.to_string())).await;
+                served.json(&path.replace("{id}", &update.to_string()).replace("{name}", "prod")).await;
             }
         }
 
@@ -249,11 +249,8 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     assert!(cancel.starts_with(&format!("{down} will ")), "{does}");
     assert!(cancel.ends_with(" stay unchanged. Then the update will end."), "{does}");
 
-    let rollback = served.json(&format!("/api/updates/{}", first.update)).await["does"]["rollback"].to_string();
-    assert!(
-        rollback.contains(" will be rolled back to m6i.large, one at a time. A separate update will do this."),
-        "{rollback}"
-    );
+    let earlier = served.json(&format!("/api/updates/{}", first.update)).await;
+    assert_eq!(earlier["commands"], json!([]), "its rollback would be refused");
 
     // The cluster still lists the stopped node, without a state.
     let node = cluster["nodes"].as_array().unwrap().iter().find(|node| node["name"] == down).unwrap();

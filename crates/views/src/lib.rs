@@ -31,7 +31,7 @@ mod test_history;
 mod text;
 
 pub use self::advice::notices::{booking, canary, notice, update_notices};
-pub use self::advice::{failure, final_alerts, final_incident, steps, trouble};
+pub use self::advice::{attention, failure, final_alerts, final_incident, steps, trouble};
 pub use self::observed::{absence, members};
 pub use self::recorded::{
     current_node, drift, old_streams, operator_actions, origins, task_failure, unfinished, update_state, why,

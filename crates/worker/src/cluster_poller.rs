@@ -164,6 +164,7 @@ impl ClusterPoller {
 
         if let Some(own_entry) = own_entry {
             node.state = Some(own_entry.state);
+            node.process = Some(own_entry.process);
             return node;
         }
 

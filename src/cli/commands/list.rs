@@ -340,7 +340,7 @@ fn insert(update: UpdateStatus, accounts: &mut Vec<UpdateStatus>) {
 /// number of warnings.
 fn state(update: &Progress, forecast: Option<&Forecast>) -> Text {
     let mut parts = vec![update.state_word().to_owned()];
-    if forecast.is_some_and(|forecast| forecast.is_void) {
+    if forecast.is_some_and(|forecast| forecast.outlook.is_void()) {
         parts.push("will be rejected".to_owned());
     }
     if update.state() != UpdateState::Cancelled && update.waiting.is_some() {

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 
 use crate::app::failure::Failure;
 use crate::app::missing_worker::missing_worker;
+use crate::app::move_booking::refuse_if_outdated;
 use crate::app::planned_later::{is_planned_later, lasting_findings};
 use crate::app::request::Submission;
 use crate::app::submit::{NotSubmitted, SeenCluster, seen_types, submit};
@@ -26,7 +27,7 @@ use crate::cli::follow::{Follow, follow};
 use crate::cli::output::format::Output;
 use crate::cli::output::print::{note, print, print_json, warn};
 use crate::cli::queries::first_write::require_consent;
-use crate::cli::queries::moved_booking::{read_submission, refuse_if_outdated};
+use crate::cli::queries::moved_booking::read_submission;
 use crate::domain::ids::{ClusterName, NodeTypes, UpdateId};
 use crate::event::window::{is_open, next_opening};
 use crate::event::{PlannedCheck, UpdateRequested};

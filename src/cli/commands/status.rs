@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use futures::future::join;
 
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
+use crate::app::attention::Unsettled;
 use crate::app::bookings::{notices_among, overwrite_notice};
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
@@ -29,6 +31,7 @@ use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
+use crate::ports::ReadError;
 use crate::update::History;
 use crate::views::article::status_document;
 use crate::views::notice::Notice;
@@ -55,13 +58,15 @@ pub enum StatusOutput {
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
 The status includes the cluster as it is now, and the next command. Those come from the nodes, and from EC2 if a node is
-silent or has no name yet. Bookings, and requests that wait for a worker, are listed unless you give an ID.
+silent or has no name yet. Unless you give an ID, it also lists the bookings, the requests that wait for a worker, and
+the recent failure or rejected bookings whose work no later update has done.
 
 With several clusters, and neither an ID nor --cluster, the text starts with one line for each: its health, its freeze,
 and its active or latest update.
 
 {json_help}
-While the cluster is frozen, the object also has frozen {{until, by, why}}.
+While the cluster is frozen, the object also has frozen {{until, by, why}}. Without an ID, it has needsOperator[] (kind,
+title, update, since) if anything needs an operator.
 
 --output article prints the status document from the article \"Scaling up/down EventStoreDB without downtime\", with the
 same fields. UpdateStrategy names the actual operation. Run, Scavenge, HoldCapacity and Probe are added if the update
@@ -123,19 +128,29 @@ pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, F
     };
 
     let mut queued = Vec::new();
-    let read = tokio::select! {
-        read = sources.read(&selection, &mut queued) => read,
+    let unsettled = async {
+        match &selection {
+            Selection::DefaultOf(cluster) if args.output != StatusOutput::Article => {
+                Box::pin(Unsettled::read(cluster, log, clock)).await.map(Some)
+            }
+            Selection::DefaultOf(_) | Selection::Id(_) => Ok(None),
+        }
+    };
+    let (read, unsettled) = tokio::select! {
+        both = join(sources.read(&selection, &mut queued), unsettled) => both,
         never = sources.show_in_advance(named.as_ref()) => match never {},
     };
     let Shown { mut observed, poll, freezes, scheduled } = match read {
         Ok(Found::Update(shown)) => *shown,
-        Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster, &queued).await,
+        Ok(Found::Nothing(cluster)) => {
+            return sources.show_without_update(cluster, &queued, or_note(unsettled).unwrap_or_default()).await;
+        }
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
             let shows_cluster = id.is_none() || failure.exit() == Exit::Unreachable;
             let name = if shows_cluster { named } else { None };
             // With an id, stdout has that update or nothing.
-            sources.show_cluster(name.as_ref(), id.is_none()).await?;
+            sources.show_cluster(name.as_ref(), id.is_none(), &Unsettled::default()).await?;
             return Err(failure);
         }
     };
@@ -154,6 +169,12 @@ pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, F
         StatusOutput::Json | StatusOutput::Article => reader.status(tracked, poll.as_ref(), clock),
     };
     account.status.add(queued);
+    if observed.is_led()
+        && let Some(unsettled) = or_note(unsettled)
+    {
+        let only_awaits_approval = account.only_awaits_approval();
+        unsettled.add_to(&mut account.status, only_awaits_approval, [&observed.tracked]);
+    }
 
     match args.output {
         StatusOutput::Table => {
@@ -179,6 +200,10 @@ pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, F
         other_names::warn(std::slice::from_ref(cluster), sources.client).await;
     }
     Ok(if args.exit_code { Exit::of(observed.tracked.state()).unwrap_or(Exit::Other) } else { Exit::Completed })
+}
+
+fn or_note(unsettled: Result<Option<Unsettled>, ReadError>) -> Option<Unsettled> {
+    unsettled.inspect_err(|error| note(&format!("cannot check whether an earlier update needs you: {error}"))).ok()?
 }
 
 /// Which update to show.
@@ -281,13 +306,18 @@ impl Sources<'_> {
     }
 
     /// Having no update is an error only for a cluster that cannot be shown, whose name may be wrong.
-    async fn show_without_update(&self, cluster: &ClusterName, bookings: &[Notice]) -> Result<Exit, Failure> {
+    async fn show_without_update(
+        &self,
+        cluster: &ClusterName,
+        bookings: &[Notice],
+        unsettled: Unsettled,
+    ) -> Result<Exit, Failure> {
         let client @ Client { config, log, clock, .. } = self.client;
         client.note(Screen::of_lines(ActiveFreezes::read([cluster], log, clock).await.lines(clock)));
         if let Some(message) = unknown_cluster(log, clock, config, cluster).await? {
             return Err(Failure::new(Exit::Other, message));
         }
-        let is_polled = self.show_cluster(Some(cluster), true).await?;
+        let is_polled = self.show_cluster(Some(cluster), true, &unsettled).await?;
         if self.output == StatusOutput::Table {
             client.note(scheduled_events(log, clock, [cluster]).await);
         }
@@ -329,10 +359,16 @@ impl Sources<'_> {
 
     /// Prints the state of a cluster for which no update can be shown, on stdout if it `is_data`. Returns whether the
     /// cluster could be polled.
-    async fn show_cluster(&self, name: Option<&ClusterName>, is_data: bool) -> Result<bool, Failure> {
+    async fn show_cluster(
+        &self,
+        name: Option<&ClusterName>,
+        is_data: bool,
+        unsettled: &Unsettled,
+    ) -> Result<bool, Failure> {
         let Some(name) = name else { return Ok(false) };
         let Some(poll) = self.client.poll(name, &[]).await else { return Ok(false) };
         let mut status = Status::of(name, Some(&poll), &History::default(), self.client.clock.wall());
+        unsettled.add_to(&mut status, false, []);
         // The seeds alone do not show who the members are.
         if !poll.has_a_response() {
             status.members.clear();

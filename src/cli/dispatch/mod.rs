@@ -12,6 +12,7 @@ use tokio::sync::OnceCell;
 use crate::app::append::protect_if_new;
 use crate::app::failure::Failure;
 use crate::app::first_write::{self, FirstWrite, candidates};
+use crate::app::move_booking::refuse_if_outdated;
 use crate::app::names::cluster_or_only;
 use crate::app::plan::PlanTarget;
 use crate::app::steer::SteeringCommand;
@@ -35,7 +36,7 @@ use crate::cli::output::log_format::LogFormat;
 use crate::cli::output::print::Printer;
 use crate::cli::output::{console, log_lines};
 use crate::cli::queries::first_write::{confirm, require_consent};
-use crate::cli::queries::moved_booking::{read_submission, refuse_if_outdated};
+use crate::cli::queries::moved_booking::read_submission;
 use crate::cli::queries::{other_names, permissions};
 use crate::cli::wire::write_guard::WriteGuard;
 use crate::cli::wire::{

@@ -1,14 +1,14 @@
-// Says which actions the page offers, what each would do now, and renders their buttons.
+// Renders the buttons of the actions that the worker offers, and says what each would do now.
 
 /** @import { Controls } from './advice.js' */
-/** @import { Cluster, Clusters, Command, Freeze, Update } from './types.js' */
+/** @import { Cluster, Command, Freeze, Update } from './types.js' */
 import { el } from './dom.js';
-import { authorOf, dayAndTime, sentence } from './text.js';
+import { authorOf, sentence, zonedTime } from './text.js';
 import { hasEnded } from './view.js';
 
 /**
  * What a button acts on.
- * @typedef {{ action: Command | 'start' | 'freeze' | 'thaw', cluster: string, update?: string }} Target
+ * @typedef {{ action: Command | 'start' | 'move' | 'freeze' | 'thaw', cluster: string, update?: string }} Target
  */
 
 /**
@@ -18,7 +18,9 @@ import { hasEnded } from './view.js';
  * @property {string} text
  * @property {[string, string][]} [steps] Each node that would change, and its change.
  * @property {string} [cause] The pause, gate or failure that the action responds to, in words.
- * @property {object} subject The fields of the request that identify what the action responds to. The worker refuses the
+ * @property {{ label: string, value?: string }} [time] The time that the user must enter.
+ * @property {number} [revision] The update's last revision.
+ * @property {{ ended?: boolean, [field: string]: unknown }} subject The fields of the request that identify what the action responds to. The worker refuses the
  *   action if they are out of date.
  * @property {boolean} isPossible
  */
@@ -49,32 +51,22 @@ export function labelOf(/** @type {Command} */ command, /** @type {Update} */ up
   return update.waiting?.code === 'windowClosed' ? 'Roll back outside the window' : LABELS.rollback;
 }
 
-/** The notice about a later update that has changed what this one left, if there is one. */
-const laterUpdateOf = (/** @type {Update} */ { notices }) => notices.find(({ code }) => code === 'laterUpdate');
-
-/** The update's commands, without those that a later update has made pointless. */
-export function offeredCommands(/** @type {Update} */ update) {
-  if (laterUpdateOf(update)) return [];
-  return update.commands.filter((command) => !(command === 'retry' && update.doneBy));
-}
-
 /**
  * The controls that replace commands in the advice about an update.
- * @param {Clusters} seen
  * @param {Cluster} cluster
  * @param {Update | undefined} update
  * @param {string} place Where the update's buttons are.
  * @returns {Controls}
  */
-export function controlsOf(seen, cluster, update, place = 'on this page') {
+export function controlsOf(cluster, update, place = 'on this page') {
   /** @type {Controls} */
   const controls = { buttons: {}, commands: new Map(), mayNotApprove: update && !update.commands.includes('approve') };
-  if (seen.maySteer && cluster.frozen) {
+  if (cluster.commands.includes('thaw')) {
     controls.commands.set(`esdb-rollout thaw --cluster ${cluster.name}`, '“Thaw” on this page');
   }
   if (!update) return controls;
 
-  for (const command of offeredCommands(update)) {
+  for (const command of update.commands) {
     const name = `“${labelOf(command, update, cluster)}” ${place}`;
     controls.buttons[command] = name;
     controls.commands.set(`esdb-rollout ${command} ${update.update}`, name);
@@ -99,7 +91,7 @@ export const commandButton = (
 
 export function describeFreeze(/** @type {string} */ cluster, /** @type {Freeze} */ freeze) {
   const why = freeze.why ? `: “${freeze.why}”.` : '.';
-  return `Cluster ${cluster} is frozen until ${dayAndTime(freeze.until)}, by ${authorOf(freeze)}${why}`;
+  return `Cluster ${cluster} is frozen until ${zonedTime(freeze.until)}, by ${authorOf(freeze)}${why}`;
 }
 
 /** @returns {Effect} */
@@ -109,24 +101,20 @@ export function effectOnCluster(/** @type {'freeze' | 'thaw'} */ action, /** @ty
   const current = frozen ? describeFreeze(name, frozen) : `${name} is not frozen.`;
   if (action === 'thaw') {
     const text = frozen ? `${current} That freeze will end now, so that updates can continue.` : current;
-    return { label: 'Thaw', text, subject, isPossible: Boolean(frozen) };
+    return { label: 'Thaw', text, subject, isPossible: cluster.commands.includes('thaw') };
   }
 
   const change = frozen ? `${current} Your freeze will replace that one.` : `Set a change freeze on ${name}.`;
   const text = `${change} No node update will start until the time that you choose.`;
-  return { label: 'Freeze', text, subject, isPossible: true };
+  return { label: 'Freeze', text, time: { label: 'Freeze until', value: frozen?.until }, subject, isPossible: true };
 }
 
-/**
- * Each node that a rollback would resize, and its change. EC2's type takes precedence over the recorded one.
- * @returns {[string, string][]}
- */
-function rollbackLines(/** @type {Update} */ { rollbackSteps = [] }, /** @type {Cluster} */ cluster) {
-  return rollbackSteps.map(({ node, role = '', fromType, toType }) => {
-    const current = cluster.nodes.find(({ name }) => name === node)?.instanceType ?? fromType;
-    return [`${node} (${ROLES[role] ?? 'voter'})`, current === toType ? `already ${toType}` : `${current} → ${toType}`];
-  });
-}
+/** @returns {[string, string][]} Each node that a rollback would resize, and its change. */
+const rollbackLines = (/** @type {Update} */ { rollbackSteps = [] }) =>
+  rollbackSteps.map(({ node, role = '', fromType, toType }) => [
+    `${node} (${ROLES[role] ?? 'voter'})`,
+    `${fromType} → ${toType}`,
+  ]);
 
 /** @returns {Effect} */
 export function effectOnUpdate(
@@ -143,28 +131,36 @@ export function effectOnUpdate(
     pause: {},
     cancel: {},
   };
-  // A command that stops an update stays possible whatever the update does meanwhile, unless it ends.
-  const isStop = ['pause', 'cancel', 'rollback'].includes(command);
-  const later = laterUpdateOf(update);
-  const does = later ? undefined : update.does[command];
-  const isPossible = Boolean(does) || (isStop && !ended);
-  const consequence = isPossible ? 'This may have no effect any more.' : 'This is no longer possible.';
+  const later = update.notices.find(({ code }) => code === 'laterUpdate');
+  const state = sentence(later?.message ?? update.summary);
+  const pause = ['pause', 'resume'].includes(command) && update.pause ? `${sentence(update.pause)} ` : '';
 
   return {
     // In a dialog, “Cancel” alone would read as “Close”.
     label: command === 'cancel' ? 'Cancel the update' : labelOf(command, update, cluster),
-    text: does ?? `${consequence} ${sentence(later?.message ?? update.summary)}`,
-    cause: update.waiting?.detail,
-    steps: command === 'rollback' && !later ? rollbackLines(update, cluster) : [],
+    text: pause + (update.does[command] ?? `This is no longer possible. ${state}`),
+    cause: pause ? undefined : update.waiting?.detail,
+    steps: command === 'rollback' ? rollbackLines(update) : [],
+    revision: update.lastRevision,
     subject: subjects[command],
-    isPossible,
+    isPossible: update.commands.includes(command),
   };
 }
 
 /** @returns {Effect | undefined} Nothing unless the update is a booking that waits. */
-export function effectOnBooking(/** @type {string} */ id, /** @type {Cluster} */ cluster) {
+export function effectOnBooking(
+  /** @type {'move' | 'cancel'} */ action,
+  /** @type {string} */ id,
+  /** @type {Cluster} */ cluster,
+) {
   const booking = cluster.bookings?.find(({ update }) => update === id);
   if (!booking || cluster.update?.update === id) return undefined;
-  const text = `The ${booking.what} on ${dayAndTime(booking.dueAt)} will never run. No node is changed.`;
-  return { label: 'Cancel the update', text, subject: {}, isPossible: true };
+
+  const subject = `The ${booking.what} on ${zonedTime(booking.dueAt)}`;
+  const common = { subject: {}, isPossible: booking.commands.includes(action) };
+  if (action === 'cancel') {
+    return { ...common, label: 'Cancel the update', text: `${subject} will never run. No node is changed.` };
+  }
+  const text = `${subject} gets another start time and a new ID. It keeps its options.`;
+  return { ...common, label: 'Move the booking', text, time: { label: 'New start time', value: booking.dueAt } };
 }

@@ -1,6 +1,6 @@
 // Renders notices, remedies and next steps. Where the page has a control for a command, the advice names that control.
 
-/** @import { Notice, Step } from './types.js' */
+/** @import { Notice, Reason, Step } from './types.js' */
 import { messageOf, Refused } from './api.js';
 import { $, el, show } from './dom.js';
 import { capitalize, dayAndTime, now, renderText, sentence, splitCode, timeOfDay, withCode } from './text.js';
@@ -116,16 +116,33 @@ export function renderSteps(steps, controls, followsOthers) {
   });
 }
 
+/** Replaces the stored remedy, which compares two digests. */
+const PLAN_IS_OUTDATED = 'The cluster has changed since the plan was shown, so plan again [planDigestDiffers].';
+
+/** Renders why a request was rejected. */
+export function renderReasons(/** @type {Reason[]} */ reasons, controls = NO_CONTROLS) {
+  return reasons.flatMap(({ code, found, wanted, remedy }) => {
+    if (code === 'planDigestDiffers') return [el('p', {}, PLAN_IS_OUTDATED)];
+    const cause = el('p', {}, sentence(`${found} [${code}]`), wanted && ` ${sentence(`Expected: ${wanted}`)}`);
+    return [cause, ...renderRemedy(remedy, controls)];
+  });
+}
+
 /**
- * Shows in a dialog why its request failed.
- * @param {string} id
+ * Renders why a request failed.
  * @param {unknown} error
- * @param {string} adviceWithoutResponse What to do if the worker did not respond.
- * @returns {void}
+ * @param {string} [advice] Replaces the worker's remedy.
+ * @returns {HTMLElement[]}
  */
-export function showError(id, error, adviceWithoutResponse) {
+export function renderError(error, advice) {
   const cause = error instanceof Refused ? error.error : messageOf(error);
-  const remedy = error instanceof Refused ? error.remedy : adviceWithoutResponse;
-  show(id, el('p', {}, el('strong', {}, renderText(sentence(cause)))), renderRemedy(remedy));
+  const remedy = advice ?? (error instanceof Refused ? error.remedy : 'try again');
+  return [el('p', {}, el('strong', {}, renderText(sentence(cause)))), ...renderRemedy(remedy)];
+}
+
+/** Shows in a dialog why a request failed that changes nothing. */
+export function showError(/** @type {string} */ id, /** @type {unknown} */ error) {
+  $(id).classList.remove('done');
+  show(id, renderError(error));
   $(id).scrollIntoView({ block: 'nearest' });
 }

@@ -53,21 +53,22 @@ function parse(/** @type {string} */ text) {
  * Returns the text of a successful response.
  * @param {string} path
  * @param {(text: string) => boolean} isExpected Whether the worker could have sent this text.
- * @param {{ method: string, body: string }} [write]
+ * @param {{ method?: string, body?: string, headers?: object }} [options] A request with a body is a write.
  * @returns {Promise<string>}
  */
-export async function request(path, isExpected, write) {
+export async function request(path, isExpected, options = {}) {
   const token = sessionStorage.getItem('token');
   const headers = {
     ...(token && { authorization: `Bearer ${token}` }),
-    ...(write && { 'content-type': 'application/json' }),
+    ...(options.body && { 'content-type': 'application/json' }),
+    ...options.headers,
   };
-  const signal = AbortSignal.timeout(write ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS);
+  const signal = AbortSignal.timeout(options.body ? WRITE_TIMEOUT_MS : READ_TIMEOUT_MS);
 
   let response;
   let text;
   try {
-    response = await fetch(path, { ...write, headers, signal });
+    response = await fetch(path, { ...options, headers, signal });
     text = await response.text();
   } catch {
     throw noResponse(undefined);
@@ -95,6 +96,15 @@ function isWorkersJson(/** @type {string} */ text) {
  * @returns {Promise<T>}
  */
 export const read = async (path) => parse(await request(path, isWorkersJson));
+
+/**
+ * Like `read`, but not from the worker's cache.
+ * @template T
+ * @param {string} path
+ * @returns {Promise<T>}
+ */
+export const readStream = async (path) =>
+  parse(await request(path, isWorkersJson, { headers: { 'cache-control': 'no-cache' } }));
 
 /**
  * @template T

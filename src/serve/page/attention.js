@@ -8,7 +8,6 @@ import { addressOf, linkTo } from './address.js';
 import { besideSteps, renderNotice, renderRemedy, renderRemedyOf, renderSteps } from './advice.js';
 import { $, el, show } from './dom.js';
 import { capitalize, clock, renderRequest, sentence } from './text.js';
-import { stateWord } from './update.js';
 import { hasProblem, isLoading, updateInView } from './view.js';
 
 /**
@@ -28,7 +27,7 @@ function shortStatus(/** @type {Clusters} */ seen, /** @type {Cluster} */ cluste
   if (isLoading(seen)) return 'loading…';
   if (first) return first.title.replaceAll('`', '') + (others.length > 0 ? `, and ${others.length} more` : '');
   if (cluster.trouble) return 'its updates cannot be read';
-  if (update) return `update ${stateWord(update)}`;
+  if (update) return `update ${update.heading.state}`;
   return cluster.brief ?? 'loading…';
 }
 
@@ -86,7 +85,7 @@ function renderAlert(/** @type {Notice} */ notice, /** @type {View} */ view, /**
   const isStartInSteps = cluster.notices.some((other) => other.code === 'quorumLost' && other.inSteps && other.command);
   if (notice.code === 'voterDown' && notice.command && isStartInSteps) return [renderNotice(notice)];
 
-  const mayReview = seen.mayPlan && seen.may.includes('waive');
+  const mayReview = cluster.commands.includes('start') && seen.may.includes('waive');
   if (notice.code === 'earlierDataLoss' && notice.severity === 'warning' && mayReview) {
     return [renderNotice(notice), ...renderRemedy(REVIEW_DATA_LOSS)];
   }
@@ -101,7 +100,7 @@ export function showAlerts(/** @type {View} */ view) {
   const current = cluster.update ?? undefined;
   const isCardShown = Boolean(view.update) && !isPast;
   const place = isCardShown ? 'on this page' : 'on the page of the latest update';
-  const controls = controlsOf(seen, cluster, isCardShown || updateInView(cluster) ? current : undefined, place);
+  const controls = controlsOf(cluster, isCardShown || updateInView(cluster) ? current : undefined, place);
 
   const gate = requestedGate(cluster);
   const approve = gate && current?.commands.includes('approve') && commandButton('approve', current, cluster);

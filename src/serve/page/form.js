@@ -5,10 +5,14 @@ import { showError } from './advice.js';
 import { send } from './api.js';
 import { $, button, dialog, el, element, input, show } from './dom.js';
 import { openPlan, startPlanning } from './plan-dialog.js';
-import { timeZone } from './text.js';
+import { fieldValue, now, timeZone } from './text.js';
 
 /** What precedes a command's name in the value of its option. */
 const COMMAND = 'Command:';
+
+const START_TIME_PASSED =
+  'The start time has passed, so the update would start now. Check whether it should wait for an approval, and show ' +
+  'its plan again.';
 
 const form = element('start-form', HTMLFormElement);
 const operation = element('start-what', HTMLSelectElement);
@@ -26,9 +30,6 @@ function gate() {
   if (input('start-each').checked) return 'eachNode';
   return input('start-gate').checked ? 'beforeLeader' : undefined;
 }
-
-/** The current minute, as a `datetime-local` field writes it. */
-const localMinute = () => new Date(Date.now() - 60_000 * new Date().getTimezoneOffset()).toISOString().slice(0, 16);
 
 function operationFields() {
   const { value } = operation;
@@ -91,15 +92,15 @@ function showForm() {
   form.hidden = false;
 }
 
-function reset() {
+export function resetForm() {
   form.reset();
   moreOptions.open = false;
   hasChosenGate = false;
 }
 
-/** Opens the form. It keeps its values until an update has started, or another cluster is chosen. */
+/** Opens the form. It keeps its values until an update has started, or the cluster or the user changes. */
 export function openForm(/** @type {Clusters} */ seen, /** @type {Cluster} */ { name, runnable = [] }) {
-  if (name !== cluster) reset();
+  if (name !== cluster) resetForm();
   cluster = name;
   // `approve-others` does not cover the user's own update.
   mayApprove = seen.may.includes('approve');
@@ -114,7 +115,7 @@ export function openForm(/** @type {Clusters} */ seen, /** @type {Cluster} */ { 
   moreOptions.open = [...moreOptions.querySelectorAll('input')].some(({ type, checked, value }) =>
     type === 'checkbox' ? checked : value,
   );
-  input('start-at').min = localMinute();
+  input('start-at').min = fieldValue(now());
   startPlanning();
   refresh();
   showForm();
@@ -127,7 +128,7 @@ $('start-gate').addEventListener('input', () => {
 });
 // A mistyped time in the past would start the update at once.
 $('start-look').addEventListener('click', () => {
-  input('start-at').min = localMinute();
+  input('start-at').min = fieldValue(now());
 });
 // A browser cannot show the error of a folded field.
 moreOptions.addEventListener('invalid', () => moreOptions.setAttribute('open', ''), { capture: true });
@@ -150,10 +151,17 @@ form.addEventListener('submit', async (event) => {
         showForm();
         $('start-look').focus();
       },
-      started: reset,
+      started: resetForm,
+      startsNow: () => {
+        input('start-at').value = '';
+        refresh();
+        showForm();
+        show('start-wrong', START_TIME_PASSED);
+        input('start-gate').focus();
+      },
     });
   } catch (error) {
-    showError('start-wrong', error, 'try again');
+    showError('start-wrong', error);
   }
   button('start-look').disabled = false;
   button('start-look').textContent = 'Show plan';

@@ -7,7 +7,7 @@ import { addressOf, linkTo } from './address.js';
 import { messageOf, read } from './api.js';
 import { $, badge, el, show } from './dom.js';
 import { Resource, resources } from './resource.js';
-import { authorOf, clock, plural, renderRequest, renderText, sentence, took } from './text.js';
+import { authorOf, clock, plural, renderRequest, took, zonedTime } from './text.js';
 import { hasEnded } from './view.js';
 
 const PAGE_SIZE = 20;
@@ -23,36 +23,52 @@ const wanted = { cluster: '', count: PAGE_SIZE };
 const byAndWhy = (/** @type {Booking | Summary} */ { by, why }) =>
   el('span', { class: 'soft' }, by && ` by ${by}`, why && `: ${why}`);
 
-function bookingWarning(/** @type {Booking} */ { warning }) {
-  if (!warning) return undefined;
-  // The notice has the freeze's end in UTC, and the page has it above in the local time zone.
-  if (warning.code === 'frozen') return 'It is delayed until the freeze ends.';
-  const advice = warning.code.startsWith('overwritesLater') ? ' To keep it, cancel it and book it again.' : '';
-  return sentence(warning.message) + advice;
+const BOOKING_LABELS = { move: 'Move booking', cancel: 'Cancel booking' };
+
+/** A booking's time, request and ID. */
+export function renderBooking(/** @type {Booking} */ booking, /** @type {string} */ cluster) {
+  const { update, what, dueAt } = booking;
+  const time = el('strong', {}, clock(dueAt, zonedTime(dueAt)));
+  const link = linkTo(update.slice(0, 8), cluster, update);
+  return el('span', {}, time, ': ', renderRequest(what), ' (', link, ')', byAndWhy(booking));
 }
 
-export function showBookings(/** @type {View} */ { seen, cluster }) {
+/** What will become of a booking, unless it only waits for its start time. */
+export function renderProspect(/** @type {Booking} */ { prospect, prospectTime, commands, warning }) {
+  const advice = warning?.code.startsWith('overwritesLater') && commands.length > 0;
+  const time = prospectTime ? ` ${zonedTime(prospectTime)}` : '';
+  return prospect && el('p', {}, `It ${prospect}${time}.`, advice && ' To keep it, cancel it and book it again.');
+}
+
+export function showBookings(/** @type {View} */ { cluster }) {
   const items = (cluster.bookings ?? []).map((booking) => {
-    const { update, what, dueAt } = booking;
-    const warning = bookingWarning(booking);
-    const time = el('strong', {}, clock(dueAt));
-    const title = el('span', {}, badge('scheduled', 'booked'), ' ', time, ': ', renderRequest(what), byAndWhy(booking));
-    const cancel = seen.maySteer && actionButton({ action: 'cancel', cluster: cluster.name, update }, 'Cancel booking');
-    return el('li', {}, el('div', { class: 'heading' }, title, cancel), warning && el('p', {}, renderText(warning)));
+    const buttons = booking.commands.map((action) =>
+      actionButton({ action, cluster: cluster.name, update: booking.update }, BOOKING_LABELS[action]),
+    );
+    const title = el('span', {}, badge('scheduled', 'booked'), ' ', renderBooking(booking, cluster.name));
+    const heading = el('div', { class: 'heading' }, title, el('div', { class: 'buttons' }, buttons));
+    return el('li', {}, heading, renderProspect(booking));
   });
   $('bookings-section').hidden = items.length === 0;
   show('bookings', items);
 }
 
 function renderSummary(/** @type {Summary} */ summary, /** @type {string | undefined} */ current) {
-  const { update, cluster, state, verdict, what, requestedAt, notRunning, warnings } = summary;
+  const { update, cluster, state, verdict, what, dueAt, notRunning, warnings } = summary;
+  const time = dueAt ?? summary.requestedAt;
   const isDown = notRunning.length > 0 && verdict !== 'running';
   const down = isDown && badge('failed', hasEnded(summary) ? 'node down at its end' : 'node down');
   const link = el(
     'a',
     { href: addressOf(cluster, update), 'aria-current': update === current && 'true' },
-    requestedAt ? clock(requestedAt) : el('span'),
-    el('span', {}, badge(state), ' ', down || (warnings && badge('waiting', plural(warnings.length, 'warning')))),
+    time ? clock(time) : el('span'),
+    el(
+      'span',
+      {},
+      badge(state, dueAt ? 'booked' : state),
+      ' ',
+      down || (warnings && badge('waiting', plural(warnings.length, 'warning'))),
+    ),
     el('span', { class: 'what' }, renderRequest(what), byAndWhy(summary)),
     el('span', { class: 'took soft' }, hasEnded(summary) && took(summary.seconds)),
   );
@@ -64,10 +80,9 @@ function renderRejection(/** @type {Summary | undefined} */ last, /** @type {Vie
   if (last?.verdict !== 'rejected' || last.update === update?.update) return undefined;
   if (cluster.needsOperator?.some((item) => item.update === last.update)) return undefined;
 
-  const found = (last.reasons ?? []).map((reason) => reason.found).join('; ');
   const request = ['The last request (', ...renderRequest(last.what), `, by ${authorOf(last)}) was rejected`];
   const time = last.requestedAt && [' on ', clock(last.requestedAt)];
-  return el('p', {}, request, time, `: ${found}. `, linkTo('Details', last.cluster, last.update));
+  return el('p', {}, request, time, '. ', linkTo('Show why', last.cluster, last.update));
 }
 
 function listStatus(/** @type {Updates | undefined} */ updates) {

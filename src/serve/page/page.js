@@ -10,11 +10,11 @@ import { messageOf, NoResponse, Refused, read } from './api.js';
 import { hasStepsInBanner, requestedGate, showAlerts, showSelector, tabTitle } from './attention.js';
 import { openConfirmation, refreshConfirmation } from './confirm.js';
 import { $, dialog, el, show } from './dom.js';
-import { openForm } from './form.js';
+import { openForm, resetForm } from './form.js';
 import { showHistory } from './history.js';
 import { showBookings, showUpdates } from './lists.js';
 import { showNodes } from './nodes.js';
-import { openRetryPlan, setPlanContext } from './plan-dialog.js';
+import { openRetryPlan, refreshPlan } from './plan-dialog.js';
 import { resources } from './resource.js';
 import { hasToken, isSignedOut, onSignIn, showSignedIn, showSignIn, takeTokenFromAddress } from './session.js';
 import { isLost, noteResponse, showStaleness } from './stale.js';
@@ -40,19 +40,15 @@ let pollError = '';
 const polls = { started: 0, used: 0 };
 
 function showHeading(/** @type {View} */ { seen, cluster }) {
-  const { name, summary, frozen, update } = cluster;
+  const { name, summary, frozen, commands } = cluster;
   const status = !isLoading(seen) && summary && `${name}${isLost() ? ', last seen' : ''}: ${summary}`;
-  const mayStart = seen.mayPlan && !isLoading(seen) && (!update || hasEnded(update));
-  const buttons = [
-    mayStart && actionButton({ action: 'start', cluster: name }, 'New update'),
-    seen.maySteer && actionButton({ action: frozen ? 'thaw' : 'freeze', cluster: name }, frozen ? 'Thaw' : 'Freeze'),
-  ];
+  const labels = { start: 'New update', freeze: frozen ? 'Change freeze' : 'Freeze', thaw: 'Thaw' };
+  const buttons = commands
+    .filter((action) => action !== 'start' || !isLoading(seen))
+    .map((action) => el('li', {}, actionButton({ action, cluster: name }, labels[action])));
 
   show('cluster', status || 'Loading cluster status…');
-  show(
-    'cluster-commands',
-    buttons.map((button) => button && el('li', {}, button)),
-  );
+  show('cluster-commands', buttons);
   show('frozen', frozen && `${describeFreeze(name, frozen)} No node update starts before then.`);
 }
 
@@ -89,7 +85,7 @@ function render() {
   if (seen) {
     showSignedIn(seen);
     showSelector(seen, view?.cluster, isLost());
-    setPlanContext(seen);
+    refreshPlan(seen);
     refreshConfirmation(seen, view?.update);
     document.title = tabTitle(seen, view);
   }
@@ -140,9 +136,10 @@ function openAction(/** @type {Target} */ target) {
   }
 }
 
-/** Forgets what the previous token has read, and reads with the new one. */
+/** Forgets what the previous user has read and entered, and reads with the new one. */
 function signIn() {
   seen = undefined;
+  resetForm();
   poll();
 }
 

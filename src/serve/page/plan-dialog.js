@@ -1,13 +1,13 @@
 // The dialog that shows a plan, and starts exactly that plan. It serves a new update, and the retry of an ended one.
 
 /** @import { Clusters, Plan } from './types.js' */
-import { addressOf, linkTo } from './address.js';
+import { addressOf } from './address.js';
 import { showError } from './advice.js';
 import { newId, send } from './api.js';
 import { $, button, dialog, el, input, show } from './dom.js';
-import { idAfterFailure } from './new-update.js';
 import { canStart, planTitle, renderPlan, waiverEntries } from './plan.js';
-import { sentence } from './text.js';
+import { Attempt, resultOfRequest } from './result.js';
+import { now } from './text.js';
 
 /**
  * Where a plan comes from. `fields` are added to the request.
@@ -18,6 +18,7 @@ import { sentence } from './text.js';
  * @property {() => boolean} [isWanted] Whether the first plan should still be shown when it arrives.
  * @property {() => void} [back] Returns to the form.
  * @property {() => void} [started]
+ * @property {() => void} [startsNow] Returns to the form, because the start time has passed.
  */
 
 /**
@@ -26,6 +27,8 @@ import { sentence } from './text.js';
  * @property {string} id The new update's ID. It outlasts a change of the plan, because a response may have been lost.
  * @property {Source} [source]
  * @property {Plan} [plan]
+ * @property {Attempt} [attempt] The last request to start the update, if it failed.
+ * @property {boolean} [isBusy]
  * @property {string[]} waive The waivers with which that plan was made.
  */
 
@@ -35,18 +38,32 @@ let session = { id: newId(), waive: [] };
 /** @type {Clusters | undefined} */
 let seen;
 
-/** Supplies the latest poll. */
-export function setPlanContext(/** @type {Clusters} */ latest) {
+/** Makes the open dialog follow a poll. */
+export function refreshPlan(/** @type {Clusters} */ latest) {
   seen = latest;
+  if (!dialog('start').open || $('plan-form').hidden || session.isBusy) return;
+  if (session.attempt?.isOpen) showResult(session);
+  else replaceIfDue();
+}
+
+/** Withdraws the plan of a booking whose start time has passed. Returns whether it did. */
+function replaceIfDue() {
+  const { plan, source, waive } = session;
+  if (!plan?.notBefore || Date.parse(plan.notBefore) > now() || $('plan-start').hidden) return false;
+  if (source?.startsNow) source.startsNow();
+  else planAgain(waive);
+  return true;
 }
 
 /** Starts a session. A response for an earlier one is then ignored. */
 export function startPlanning() {
   session = { id: newId(), waive: [] };
+  input('start-why').value = '';
   setBusy(false);
 }
 
 function setBusy(/** @type {boolean} */ isBusy) {
+  session.isBusy = isBusy;
   // After "Back", nobody would see that the request has failed.
   for (const id of ['plan-start', 'plan-again', 'plan-back']) button(id).disabled = isBusy;
   for (const box of $('plan').querySelectorAll('input')) box.disabled = isBusy;
@@ -99,7 +116,7 @@ async function planAgain(/** @type {string[]} */ waive) {
     if (session !== mine) return;
     if (!mine.plan) show('plan');
     offer('again');
-    showError('plan-wrong', error, 'try again');
+    showError('plan-wrong', error);
   }
   if (session === mine) setBusy(false);
 }
@@ -123,30 +140,22 @@ export function openRetryPlan(/** @type {string} */ cluster, /** @type {string} 
   planAgain([]);
 }
 
-async function showFailedStart(/** @type {Session} */ mine, /** @type {unknown} */ error) {
-  const { id, stored } = await idAfterFailure(mine.id, error);
-  mine.id = id;
-  if (session !== mine) return;
-  // The user must learn of the failure even if they have closed the dialog.
-  if (!dialog('start').open) dialog('start').showModal();
+/** Shows what a failed start has done. Its ID is kept, so that no second update can start, unless that was rejected. */
+async function showResult(/** @type {Session} */ mine) {
+  const { attempt, source } = mine;
+  await attempt?.check();
+  if (!attempt || session !== mine || mine.attempt !== attempt) return;
 
-  if (!stored) {
-    showError(
-      'plan-wrong',
-      error,
-      'it is unknown whether the update has started. Confirming again starts no second one',
-    );
-    return;
-  }
-  const link = linkTo(`Show update ${stored.update.slice(0, 8)}`, stored.cluster ?? '', stored.update);
-  if (stored.verdict === 'rejected') {
-    const reasons = (stored.reasons ?? []).map(({ found, code }) => el('p', {}, sentence(`${found} [${code}]`)));
-    show('plan-wrong', el('p', {}, el('strong', {}, 'The update was rejected, and changed nothing.')), reasons);
+  if (attempt.result.kind === 'rejected') {
+    mine.id = newId();
     offer('again');
-  } else {
-    show('plan-wrong', el('p', {}, el('strong', {}, `Your earlier attempt has started the ${stored.what}. `), link));
+  } else if (attempt.result.kind === 'done') {
+    source?.started?.();
+    mine.source = undefined;
+    show('plan-back', 'Close');
     offer('nothing');
   }
+  attempt.show('plan-wrong', !$('plan-start').hidden);
 }
 
 $('plan').addEventListener('change', async ({ target }) => {
@@ -166,7 +175,7 @@ $('plan-form').addEventListener('submit', async (event) => {
   event.preventDefault();
   const mine = session;
   const { source, plan, waive } = mine;
-  if (!source || !plan) return;
+  if (!source || !plan || (!mine.attempt?.isOpen && replaceIfDue())) return;
 
   // Any election changes the digest, so a booking that had one would be rejected when it is due.
   const planDigest = plan.notBefore ? undefined : plan.digest;
@@ -175,12 +184,17 @@ $('plan-form').addEventListener('submit', async (event) => {
   try {
     await source.start(mine.id, { planDigest, why: input('start-why').value, ...(waive.length > 0 && { waive }) });
     if (session !== mine) return;
-    input('start-why').value = '';
     source.started?.();
     dialog('start').close();
     location.hash = addressOf(source.cluster);
   } catch (error) {
-    await showFailedStart(mine, error);
+    const { id } = mine;
+    const cluster = () => seen?.clusters.find(({ name }) => name === source.cluster);
+    mine.attempt = new Attempt(error, () => resultOfRequest(id, cluster()));
+    await showResult(mine);
+    // The user must learn of the failure even if they have closed the dialog.
+    if (session === mine && !dialog('start').open) dialog('start').showModal();
+    $('plan-wrong').scrollIntoView({ block: 'nearest' });
   }
   if (session === mine) setBusy(false);
 });

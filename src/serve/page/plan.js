@@ -6,7 +6,8 @@ import { describeFreeze, ROLES } from './actions.js';
 import { linkTo } from './address.js';
 import { renderRemedy } from './advice.js';
 import { el } from './dom.js';
-import { capitalize, clock, plural, renderText, sentence, timeZone, took } from './text.js';
+import { renderBooking, renderProspect } from './lists.js';
+import { capitalize, clock, plural, renderText, sentence, took, zonedTime } from './text.js';
 
 /** @type {Record<string, string>} */
 const GATES = { beforeLeader: 'before the leader', afterFirst: 'after the first node', eachNode: 'before each node' };
@@ -28,12 +29,9 @@ export function planTitle(/** @type {Plan} */ { cluster, targetInstanceType, spe
   return `${subject} ${cluster}${targetInstanceType ? ` to ${targetInstanceType}` : ''}`;
 }
 
-/** The nodes may have other types by a start time. */
-const hasWork = (/** @type {Plan} */ plan) => Boolean(plan.notBefore) || plan.steps.some((step) => !step.already);
-
 /** An update that changes no node still records its waivers, which is how a data loss is reviewed. */
 export const canStart = (/** @type {Plan} */ plan, /** @type {string[]} */ waive) =>
-  plan.verdict !== 'refused' && (hasWork(plan) || waive.length > 0);
+  plan.verdict !== 'refused' && (plan.hasWork || waive.length > 0);
 
 const entryOf = (/** @type {Finding} */ { code, node }) => (node ? `${code}@${node}` : code);
 
@@ -80,7 +78,9 @@ function pageWording(group, plan, cluster) {
   }
   if (code === 'clusterBusy') {
     const link = linkTo('that update', plan.cluster);
-    return { advice: [paragraph('Wait for the end of ', link, ', or cancel it. Then plan again.')] };
+    return {
+      advice: [paragraph('Wait for the end of ', link, ', or cancel it, and plan again. Or book a start time.')],
+    };
   }
   if (code === 'unknownNode') {
     const lines = group.map(({ found }) => `the cluster has no node “${found}”`);
@@ -96,13 +96,14 @@ function waiverBox(/** @type {string} */ code, /** @type {number} */ index, /** 
   return el('p', { class: 'tick' }, box, el('label', { for: id }, `Waive ${code}`));
 }
 
-function renderFindings(/** @type {Plan} */ plan, /** @type {string[]} */ waive, /** @type {Clusters} */ seen) {
+/** Without `waive`, no waiver is offered. */
+function renderFindings(/** @type {Plan} */ plan, /** @type {Clusters} */ seen, /** @type {string[]=} */ waive) {
   const cluster = seen.clusters.find(({ name }) => name === plan.cluster);
   const mayWaive = seen.may.includes('waive');
 
-  return findings(plan, waive).map((group, index) => {
+  return findings(plan, waive ?? []).map((group, index) => {
     const [{ code, remedy, waivedBy }] = group;
-    const isWaivable = plan.waivable?.includes(code);
+    const isWaivable = waive && plan.waivable?.includes(code);
     const commands = new Map(isWaivable && mayWaive ? [[`--waive ${code} --why REASON`, 'the waiver below']] : []);
     const { lines = findingLines(group), advice = remedy ? renderRemedy(remedy, { buttons: {}, commands }) : [] } =
       pageWording(group, plan, cluster);
@@ -147,10 +148,10 @@ function renderSchedule(/** @type {Plan} */ { cluster, notBefore, begins, opens 
   const start = begins && paragraph(sentence(begins));
   if (!notBefore) return [opens.length > 0 ? paragraph(`${rule}, which opens ${opens.join('; ')}.`) : start];
 
-  const replanned = ` (${timeZone}). It is planned again then, so the order of the nodes may change.`;
+  const replanned = '. It is planned again then, so the order of the nodes may change.';
   const overtaken = 'This one is rejected if it would undo an unplanned change.';
   return [
-    paragraph('The update starts on ', el('strong', {}, clock(notBefore)), replanned),
+    paragraph('The update starts on ', el('strong', {}, clock(notBefore, zonedTime(notBefore))), replanned),
     ...(opens.length > 0 ? [paragraph(`${rule}.`), start] : []),
     paragraph(`Until then, other updates of ${cluster} can run. ${overtaken}`),
   ];
@@ -185,7 +186,7 @@ function consequences(/** @type {Plan} */ plan, /** @type {Clusters} */ seen) {
   return [
     fallbackTypes && `Fallback types, in order: ${fallbackTypes.join(', ')}.`,
     canary && `The first resized voter is tried as the leader for ${took(canary.seconds)}.`,
-    places ? `The update waits for ${whose} approval ${places}.` : hasWork(plan) && 'The update asks for no approval.',
+    places ? `The update waits for ${whose} approval ${places}.` : plan.hasWork && 'The update asks for no approval.',
     elections > 0 && `${election} interrupts writes for a few seconds.`,
     erases && `The scavenge erases ${erases}.`,
     ...plan.notes,
@@ -197,9 +198,36 @@ function verdictOf(/** @type {Plan} */ plan) {
   const isOnlyFrozen = plan.reasons.length === 1 && plan.reasons[0].code === 'frozen';
   if (isOnlyFrozen) return 'The update cannot start because the cluster is frozen.';
   if (plan.verdict === 'refused') return 'The update would be rejected.';
-  if (!hasWork(plan)) return 'No node needs a change.';
+  if (!plan.hasWork) return 'No node needs a change.';
   const ready = `Ready to ${plan.notBefore ? 'schedule' : 'start'}.`;
-  return plan.verdict === 'ready' ? ready : `${ready} Review the warnings first.`;
+  return plan.verdict === 'ready' && affectedBookings(plan).length === 0
+    ? ready
+    : `${ready} Review the warnings first.`;
+}
+
+const affectedBookings = (/** @type {Plan} */ { bookings = [] }) => bookings.filter(({ prospect }) => prospect);
+
+/**
+ * The verdict with its reasons, and the nodes in order.
+ * @param {Plan} plan
+ * @param {Clusters} seen
+ * @param {string[]} [waive]
+ * @returns {import('./dom.js').Child[]}
+ */
+export function renderOutline(plan, seen, waive) {
+  const heading = el('h3', { tabindex: '-1' }, verdictOf(plan));
+  const findings = renderFindings(plan, seen, waive);
+  if (plan.verdict === 'refused') return [heading, el('ul', { class: 'objections' }, findings)];
+
+  const bookings = affectedBookings(plan).map((booking) =>
+    el('li', {}, paragraph('Booked for ', renderBooking(booking, plan.cluster)), renderProspect(booking)),
+  );
+  return [
+    heading,
+    el('ul', { class: 'objections' }, bookings, findings),
+    ...(plan.caveats ?? []).map((caveat) => paragraph(el('strong', {}, caveat))),
+    el('ol', { class: 'planned' }, plan.steps.map(renderStep)),
+  ];
 }
 
 /**
@@ -209,20 +237,15 @@ function verdictOf(/** @type {Plan} */ plan) {
  * @returns {import('./dom.js').Child[]}
  */
 export function renderPlan(plan, waive, seen) {
-  const verdict = [
-    el('h3', { tabindex: '-1' }, verdictOf(plan)),
-    el('ul', { class: 'objections' }, renderFindings(plan, waive, seen)),
-  ];
-  if (plan.verdict === 'refused') return verdict;
+  const outline = renderOutline(plan, seen, waive);
+  if (plan.verdict === 'refused') return outline;
 
   return [
-    ...verdict,
-    ...(plan.caveats ?? []).map((caveat) => paragraph(el('strong', {}, caveat))),
-    el('ol', { class: 'planned' }, plan.steps.map(renderStep)),
+    ...outline,
     renderLeftOut(plan, seen),
     ...consequences(plan, seen).map((text) => text && paragraph(renderText(text))),
     ...renderSchedule(plan),
     plan.sizes.length > 0 && renderUsage(plan.sizes),
-    !hasWork(plan) && waive.length > 0 && paragraph('The update only records the waiver.'),
+    !plan.hasWork && waive.length > 0 && paragraph('The update only records the waiver.'),
   ];
 }

@@ -47,6 +47,13 @@ export function dayAndTime(/** @type {string} */ at) {
   return `${day}, ${timeOfDay(at).slice(0, 5)}`;
 }
 
+/** The same with the zone, for a time at which something will happen. */
+export const zonedTime = (/** @type {string} */ at) => `${dayAndTime(at)} (${timeZone})`;
+
+/** A local time, as a `datetime-local` field writes it. */
+export const fieldValue = (/** @type {string | number} */ at) =>
+  new Date(at).toLocaleString('sv').slice(0, 16).replace(' ', 'T');
+
 export const clock = (/** @type {string} */ at, text = dayAndTime(at)) => el('time', { datetime: at, title: at }, text);
 
 export const plural = (/** @type {number} */ count, /** @type {string} */ word) =>

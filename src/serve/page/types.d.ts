@@ -61,6 +61,8 @@ export type Update = Author & {
   cluster: string | null;
   what: string;
   summary: string;
+  heading: { state: string; subject: string; progress: string; timeLeft: string };
+  pause?: string;
   state: string;
   verdict: string;
   code?: string;
@@ -74,7 +76,6 @@ export type Update = Author & {
   rollback?: object;
   rollbackOf?: string;
   cancelling: boolean;
-  pausing?: boolean;
   inHand: string | null;
   nodes: RecordedNode[];
   nodeStatus: Record<string, { state: string; label: string }>;
@@ -105,7 +106,15 @@ export type Update = Author & {
   retrySkips?: string;
 };
 
-export type Booking = Author & { update: string; what: string; dueAt: string; warning?: Notice };
+export type Booking = Author & {
+  update: string;
+  what: string;
+  dueAt: string;
+  warning?: Notice;
+  prospect?: string;
+  prospectTime?: string;
+  commands: ('move' | 'cancel')[];
+};
 
 export type AttentionItem = { kind: string; title: string; update?: string; since?: string };
 
@@ -124,6 +133,7 @@ export type Cluster = {
   frozen?: Freeze;
   freezeRevision?: number;
   awsEvents?: { what: string; command: string }[];
+  commands: ('start' | 'freeze' | 'thaw')[];
   bookings?: Booking[];
   runnable?: string[];
   idle?: boolean;
@@ -136,8 +146,6 @@ export type Clusters = {
   worker: string;
   you: string;
   may: string[];
-  maySteer: boolean;
-  mayPlan: boolean;
   clusters: Cluster[];
 };
 
@@ -148,10 +156,10 @@ export type Summary = Author & {
   state: string;
   verdict: string;
   requestedAt: string | null;
+  dueAt?: string;
   seconds: number;
   notRunning: string[];
   warnings?: object[];
-  reasons?: Reason[];
 };
 
 export type Updates = { complete: boolean; loading: boolean; updates: Summary[] };
@@ -162,7 +170,7 @@ export type StoredEvent = {
   type: string;
   node: string | null;
   what: string;
-  data: { newLeader?: string } | null;
+  data: { newLeader?: string; by?: string } | null;
 };
 
 /** A check's result, or a reason to refuse a request. `message` is `found`, after the node's name if it lacks that. */
@@ -201,6 +209,8 @@ export type Plan = {
     already?: string;
   }[];
   elections: number;
+  hasWork: boolean;
+  bookings?: Booking[];
   gates?: string[];
   fallbackTypes?: string[];
   notBefore?: string;

@@ -2,33 +2,28 @@
 
 /** @import { Failure, Notice, Update, Waiver } from './types.js' */
 /** @import { View } from './view.js' */
-import { commandButton, controlsOf, offeredCommands } from './actions.js';
+import { commandButton, controlsOf } from './actions.js';
 import { linkTo } from './address.js';
-import { besideSteps, renderNotice, renderRemedy, renderRemedyOf, renderSteps } from './advice.js';
+import { besideSteps, renderNotice, renderReasons, renderRemedy, renderRemedyOf, renderSteps } from './advice.js';
 import { $, badge, el, show } from './dom.js';
-import { authorOf, capitalize, clock, dayAndTime, renderRequest, renderText, sentence, took } from './text.js';
+import { isLost } from './stale.js';
+import { authorOf, capitalize, clock, renderRequest, renderText, sentence, took, zonedTime } from './text.js';
 import { hasEnded } from './view.js';
 
 /** Whether the current node is returning with its previous type, which will fail the update. */
 export const isFailing = (/** @type {Update} */ { inHand, nodeStatus }) =>
   inHand !== null && nodeStatus[inHand]?.state === 'failed';
 
-/** An update's state, as its summary words it. */
-export function stateWord(/** @type {Update} */ update) {
-  if (update.pausing) return 'pausing';
-  return update.state === 'running' && isFailing(update) ? 'failing' : update.state;
-}
-
 function showHeading(/** @type {Update} */ update) {
-  const word = stateWord(update);
-  const colour = word === 'failing' ? 'failed' : update.state;
-  // The summary is the request, and then the progress, which starts with the state.
-  const at = update.summary.lastIndexOf(`: ${word}`);
+  const { state, subject, progress, timeLeft } = update.heading;
+  const colour = ['failing', 'needs attention'].includes(state) ? 'failed' : update.state;
   const segments = update.nodes.map(({ name }) => el('i', { 'data-state': update.nodeStatus[name].state }));
+  // Without a worker that responds, the update may not be running at all.
+  const isOutdated = isLost() && !hasEnded(update);
 
-  $('update').dataset.state = colour;
-  show('title', badge(colour, word), ' ', renderRequest(at < 0 ? update.summary : update.summary.slice(0, at)));
-  show('summary', at >= 0 && capitalize(update.summary.slice(at + 2)));
+  $('update').dataset.state = isOutdated ? 'unknown' : colour;
+  show('title', isOutdated ? badge('unknown') : badge(colour, state), ' ', renderRequest(capitalize(subject)));
+  show('summary', isOutdated ? `Last seen: ${progress}` : capitalize(progress + timeLeft));
   show('progress', segments);
 }
 
@@ -51,9 +46,10 @@ function lead(/** @type {Update} */ update, /** @type {Update['waiting']} */ wai
   if (waiting && waiting.code !== 'frozen') {
     const { notBefore, waitingNumbers } = update;
     const isScheduled = waiting.code === 'notBefore' && notBefore;
-    const detail = isScheduled ? `booked to start on ${dayAndTime(notBefore)}` : waiting.detail;
+    const detail = isScheduled ? `booked to start on ${zonedTime(notBefore)}` : waiting.detail;
     parts.push(sentence(waitingNumbers ? `${detail} (${waitingNumbers})` : detail));
   }
+  if (update.pause && update.waiting?.code !== 'paused') parts.push(sentence(update.pause));
   if (update.upcomingApproval && !isFailing(update)) parts.push(update.upcomingApproval);
   if (update.code && !update.failure?.cause) parts.push(`Failure code: ${update.code}.`);
   return parts.join(' ');
@@ -108,9 +104,9 @@ export function renderWarnings(update, isLinked) {
  * @param {boolean} hasStepsInBanner
  * @returns {void}
  */
-function showAdvice({ seen, cluster, isPast }, update, hasStepsInBanner) {
+function showAdvice({ cluster, isPast }, update, hasStepsInBanner) {
   const status = isPast ? update : cluster;
-  const controls = controlsOf(seen, cluster, update);
+  const controls = controlsOf(cluster, update);
   const failureSteps = update.failure?.steps ?? [];
   const steps = !isPast && hasStepsInBanner ? [] : (status.steps ?? []);
   const beside = besideSteps(controls, status.steps ?? []);
@@ -136,10 +132,7 @@ function showAdvice({ seen, cluster, isPast }, update, hasStepsInBanner) {
     'remedy',
     waiting && renderRemedyOf({ ...waiting, inSteps }, beside),
     remedy && renderRemedy(remedy, beside),
-    update.reasons?.flatMap(({ found, wanted, remedy }) => [
-      el('p', {}, sentence(found), wanted && ` ${sentence(`Expected: ${wanted}`)}`),
-      ...renderRemedy(remedy, beside),
-    ]),
+    renderReasons(update.reasons ?? [], beside),
     waiverLines(update.waivers ?? []).map((line) => el('p', {}, sentence(line))),
   );
   show('failure-steps', renderSteps(failureSteps, controls, Boolean(status.steps)));
@@ -162,7 +155,7 @@ export function showUpdate(view, banner) {
 
   const { failure, taskFailure, doneBy } = update;
   const later = doneBy && linkTo(doneBy.slice(0, 8), cluster.name, doneBy);
-  const commands = offeredCommands(update).filter((command) => command !== 'approve' || isPast || !banner.hasApproval);
+  const commands = update.commands.filter((command) => command !== 'approve' || isPast || !banner.hasApproval);
 
   showHeading(update);
   show('about', about(update));

@@ -82,16 +82,33 @@ async fn a_rejected_booking_is_listed_until_a_later_update_has_done_its_work() {
     assert_needs(&rig, 6 * 24, &["rejectedBooking"]).await;
     assert_needs(&rig, 7 * 24, &[]).await;
 
-    numbered(&rig, 2).run_to_end_as(2, change, LIMIT).await.assert_completed();
+    let with_other_options = UpdateRequested { gates: Some(vec![Gate::BeforeLeader]), ..change };
+    numbered(&rig, 2).run_to_end_as(2, with_other_options, LIMIT).await.assert_completed();
     let served = assert_needs(&rig, 0, &[]).await;
 
     // No worker starts this one.
     tokio::time::resume();
     let soon = rig.clock.wall() + SignedDuration::from_mins(30);
     let booking = json!({ "strategy": "Ec2InstanceReboot", "notBefore": soon });
-    assert_eq!(served.send(Method::POST, "/api/updates", &booking).await.0, 201);
+    let (status, booked) = served.send(Method::POST, "/api/updates", &booking).await;
+    assert_eq!(status, 201);
     tokio::time::pause();
-    assert_needs(&rig, 2, &["overdueBooking"]).await;
+    let mut served = assert_needs(&rig, 2, &["overdueBooking"]).await;
+
+    // A move keeps the request, can be repeated, and cancels the old booking, which takes `steer`.
+    tokio::time::resume();
+    let path = format!("/api/updates/{}/move", booked["update"].as_str().unwrap());
+    let moved = numbered(&rig, 3);
+    let later = soon + SignedDuration::from_hours(48);
+    let body = json!({ "notBefore": later, "newUpdate": moved.update });
+    for (token, expected) in [(ALARMS, 403), (ADA, 201), (ADA, 201)] {
+        served.token = Some(token);
+        let (status, response) = served.send(Method::POST, &path, &body).await;
+        assert_eq!(status, expected, "{response}");
+    }
+    let request = moved.read().await.state().request.clone().unwrap();
+    assert_eq!(request.spec.operation.strategy_name(), "Ec2InstanceReboot");
+    assert_eq!((request.not_before, json!(request.supersedes)), (Some(later), booked["update"].clone()));
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

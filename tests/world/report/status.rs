@@ -3,7 +3,12 @@
 use std::time::Duration;
 
 use esdb_rollout::domain::availability::{ClusterPoll, PolledNode};
+use esdb_rollout::event::{Event, RollbackRequested};
+use esdb_rollout::sim::model::Fault;
 use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
+use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_store::reads::read_history;
+use regex_lite::Regex;
 
 use super::*;
 
@@ -178,4 +183,49 @@ fn a_projection_that_stopped_on_the_new_leader_is_a_warning_with_a_command() {
         assert!(text.contains(&url("%24by_category")), "{text}");
         assert!(text.contains(&url("a%20b")), "{text}");
     }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_rollback_of_a_node_that_does_not_rejoin_keeps_its_alert_and_has_a_second_stop() {
+    let mut config = quick_world(77);
+    config.faults.push(Fault::StaysSilent { node: 3, for_: None });
+    let rig = Rig::new(config);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let _worker = rig.spawn(0);
+    rig.until("UpdateParked", 1).await;
+    rig.append(RollbackRequested::default().into(), 2).await;
+    rig.until("InstanceStarted", 2).await;
+
+    let stored = read_history(&*rig.log, rig.update, Moment::default()).await.unwrap();
+    let last_start = stored.recorded().iter().rposition(|r| matches!(r.event(), Some(Event::InstanceStarted(_))));
+    let booting: History = stored.recorded()[..=last_start.unwrap()].iter().cloned().collect();
+    let now = rig.clock.wall();
+    let status = UpdateStatus::in_history(rig.update, &booting, &LiveObservations::default(), now);
+    assert_eq!(status.problem().and_then(|alert| alert.title.as_deref()), Some("esdb-4 is DOWN"), "{status}");
+
+    let report = render(&status, &booting, now, None);
+    let steps = Regex::new(r"<summary>(Stop|Rejoin) <span>(\d+m)?[^,<]*(, given up)?").unwrap();
+    let steps =
+        steps.captures_iter(&report).map(|step| (step[1].to_owned(), step.get(2).is_some(), step.get(3).is_some()));
+    let expected = [("Stop", false, false), ("Rejoin", true, true), ("Stop", false, false), ("Rejoin", false, false)];
+    assert_eq!(
+        Vec::from_iter(steps),
+        expected.map(|(name, is_long, is_given_up)| (name.to_owned(), is_long, is_given_up))
+    );
+}
+
+#[test]
+fn a_failure_keeps_its_stored_cause_after_a_later_update_has_done_its_work() {
+    let remedy = "esdb-4 took too long; read its log";
+    let failed = json!({ "node": "esdb-4", "code": "nodeTimeout", "remedy": remedy, "leftIn": "stopped" });
+    let events = and(until("completed", "InstanceStopped"), "NodeFailed", failed);
+    let mut end = recorded("completed").pop().unwrap()["data"].take();
+    end["code"] = json!("nodeTimeout");
+    end["remedy"] = json!(remedy);
+    let events = and(events, "UpdateFailed", end);
+
+    let mut heard = LiveObservations::default();
+    heard.later.done_by = Some(UpdateId(Uuid::max()));
+    let text = status_with(&events, &heard).to_string();
+    assert!(text.contains(remedy) && text.contains("no retry is needed"), "{text}");
 }

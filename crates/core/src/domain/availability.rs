@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::cluster::{NodeState, View};
-use super::ids::{Address, InstanceId, NodeName};
+use super::ids::{Address, InstanceId, NodeName, ProcessId};
 use super::instance::InstanceState;
 use super::verdict::MemberVerdict;
 
@@ -69,6 +69,8 @@ pub struct PolledNode {
     pub is_voter: Option<bool>,
     /// The state that it reports, or `None` if it does not respond.
     pub state: Option<NodeState>,
+    /// The process that has responded.
+    pub process: Option<ProcessId>,
     /// Its server version in gossip. If it does not respond, the one that its peers last saw.
     pub version: Option<String>,
     /// The result of [`peers_report_alive`].
@@ -92,6 +94,7 @@ impl PolledNode {
             instance: None,
             is_voter: None,
             state: None,
+            process: None,
             version: None,
             by_peers: None,
             instance_state: None,

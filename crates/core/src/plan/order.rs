@@ -13,7 +13,7 @@ use crate::lifecycle::safety::recent_external_restart;
 
 /// A role's position in the update order. Replicas come first because they cannot endanger the quorum. The leader comes
 /// last because it costs an election.
-pub fn rank(role: Role) -> u8 {
+fn rank(role: Role) -> u8 {
     match role {
         Role::ReadOnlyReplica => 0,
         Role::Follower => 1,
@@ -22,7 +22,7 @@ pub fn rank(role: Role) -> u8 {
 }
 
 /// The properties that determine a node's position in the order.
-pub(crate) struct Standing {
+pub struct Standing {
     pub role: Role,
     pub verdict: MemberVerdict,
     /// Whether the node recently restarted outside of any update, and is not the leader. Such a follower may be
@@ -32,7 +32,13 @@ pub(crate) struct Standing {
 }
 
 impl Standing {
-    pub fn of(member: &PlannedMember, role: Role, watch: &ClusterWatch, max_delay: Duration, now: Moment) -> Self {
+    pub(crate) fn of(
+        member: &PlannedMember,
+        role: Role,
+        watch: &ClusterWatch,
+        max_delay: Duration,
+        now: Moment,
+    ) -> Self {
         let restart = watch.node(&member.node).and_then(|track| recent_external_restart(track, now));
         Self {
             role,

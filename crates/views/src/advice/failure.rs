@@ -162,7 +162,7 @@ impl Facts<'_> {
         Some(summary)
     }
 
-    /// The stored failure without its prose, which ends with advice.
+    /// The stored failure, whose prose is only quoted, because its advice is outdated.
     fn without_advice(&self) -> Option<FailureSummary> {
         let failed_node = events(self.history.recorded()).find_map(|(_, event)| match event {
             Event::NodeFailed(failed) => Some(format!(" on {}", failed.node)),
@@ -170,15 +170,13 @@ impl Facts<'_> {
         });
         let start_error = self.state.failure.as_ref().and_then(|failure| StartError::causing(failure, self.history));
 
+        let stored = self.stored()?;
+        let prose = stored.remedy.as_ref().map(|prose| text!(", and reported: \"{}\"", Text::quoted(prose)));
         Some(FailureSummary {
-            cause: Some(text!(
-                "the update failed{}; `{}` has the details",
-                failed_node.unwrap_or_default(),
-                Suggestion::History(self.id)
-            )),
+            cause: Some(text!("the update failed{}{}", failed_node.unwrap_or_default(), prose.unwrap_or_default())),
             remedy: None,
             ec2_message: start_error.map(|error| error.message.to_owned()),
-            ..self.stored()?
+            ..stored
         })
     }
 

@@ -13,6 +13,7 @@
 //! | Why did it fail? | `failure` |
 //! | Does the update's end raise an alert? | `final_alerts` and `final_incident` |
 
+pub mod attention;
 pub(crate) mod cluster;
 pub mod failure;
 pub mod final_alerts;

@@ -2,7 +2,7 @@
 
 use crate::domain::reason::GROUP_SUSPENSION_LIFTED;
 use crate::event::{Event, UpdateParked};
-use crate::lifecycle::state::{Recorded, State};
+use crate::lifecycle::state::{Recorded, State, Step};
 use crate::recorded::events;
 use crate::update::History;
 
@@ -12,9 +12,20 @@ pub(crate) struct Park<'a> {
     is_resolved: bool,
 }
 
+/// Whether the update has parked while the current node was down, and that node has not rejoined. That lasts while the
+/// node boots for the second time, although the worker then needs no operator.
+pub(crate) fn is_down_since_a_park(state: &State, history: &[Recorded]) -> bool {
+    let is_booting = state.end.is_none() && state.current.as_ref().is_some_and(|node| node.step == Step::Started);
+    let of_the_node =
+        events(history).rev().map(|(_, event)| event).take_while(|e| !matches!(e, Event::NodeSelected(_)));
+    let mut before_the_park = of_the_node.skip_while(|event| !matches!(event, Event::UpdateParked(_)));
+    state.was_parked_for_its_node()
+        || (is_booting && before_the_park.any(|event| matches!(event, Event::InstanceStarted(_))))
+}
+
 /// The last park that occurred while the current node was down.
 pub(crate) fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<Park<'a>> {
-    if !state.was_parked_for_its_node() {
+    if !is_down_since_a_park(state, history) {
         return None;
     }
 

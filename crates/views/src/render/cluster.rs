@@ -37,6 +37,7 @@ impl Status {
         screen.push_all(
             self.notices.iter().filter(is_shown).map(|notice| with_remedy(notice.line(self.at), notice, audience)),
         );
+        screen.push_all(self.attention_lines(None));
         screen.append(table);
         screen.push_all(steps::lines(&self.steps, audience));
         screen

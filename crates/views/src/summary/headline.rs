@@ -35,18 +35,6 @@ impl Progress {
         }
     }
 
-    /// Builds a headline from the subject and `status`.
-    pub(crate) fn headline_with(&self, status: String) -> String {
-        let mut text = format!("{}: {status}", self.subject());
-        if let Some(initial) = text.get_mut(..1) {
-            initial.make_ascii_uppercase();
-        }
-        if self.is_being_cancelled() {
-            text.push_str(", cancelling");
-        }
-        plain(&text)
-    }
-
     /// The node counts by result, such as `2 of 4 nodes updated, 1 skipped`.
     pub(crate) fn node_counts(&self) -> String {
         let reversible = self.operation().is_none_or(Operation::is_reversible);
@@ -128,8 +116,23 @@ impl Progress {
 
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
+        self.headline_with(self.status_in_words() + &self.time_left())
+    }
+
+    /// Builds a headline from the subject and `status`.
+    pub(crate) fn headline_with(&self, status: String) -> String {
+        let mut text = format!("{}: {status}", self.subject());
+        if let Some(initial) = text.get_mut(..1) {
+            initial.make_ascii_uppercase();
+        }
+        plain(&text)
+    }
+
+    /// The state and the progress, such as `running after 40s, 1 of 3 nodes updated`.
+    pub fn status_in_words(&self) -> String {
+        let cancelling = self.cancelling_clause();
         if let Some(rollback) = &self.rollback {
-            return self.headline_with(self.rollback_status(rollback));
+            return self.rollback_status(rollback) + cancelling;
         }
 
         let mut status = self.state_word().to_owned();
@@ -139,7 +142,11 @@ impl Progress {
         if !self.nodes.is_empty() {
             status += &format!(", {}", self.node_counts());
         }
-        self.headline_with(status + &self.other_types_text() + &self.time_left())
+        status + &self.other_types_text() + cancelling
+    }
+
+    pub(crate) fn cancelling_clause(&self) -> &'static str {
+        if self.is_being_cancelled() { ", cancelling" } else { "" }
     }
 
     fn rollback_status(&self, rollback: &Rollback) -> String {
@@ -162,7 +169,7 @@ impl Progress {
     }
 
     /// A clause such as `, about 3 min left`, or nothing.
-    pub(crate) fn time_left(&self) -> String {
+    pub fn time_left(&self) -> String {
         if self.is_failing() {
             return String::new();
         }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::app::attention::Unsettled;
 use crate::app::failure::Failure;
 use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::client::Client;
@@ -83,7 +84,12 @@ pub(super) async fn show(client @ Client { config, log, clock, .. }: Client<'_>)
     let rows = concurrently(reads.collect()).await;
 
     let cells = rows.iter().map(|row| row.cells(clock));
-    ignore_broken_pipe(client.out.print(Screen::of_table(&["CLUSTER", "NODES", "FROZEN", "UPDATE"], cells)))?;
+    let mut screen = Screen::of_table(&["CLUSTER", "NODES", "FROZEN", "UPDATE"], cells);
+    for ClusterRow { name, status, update, .. } in &rows {
+        let shown = update.as_ref().ok().and_then(Option::as_ref).map(|shown| shown.account.progress.update);
+        screen.push_all(status.attention_lines(shown).into_iter().map(|line| text!("{name}: {}", line)));
+    }
+    ignore_broken_pipe(client.out.print(screen))?;
 
     unassigned?;
     let errors = rows.iter().flat_map(|row| [row.freeze.as_ref().err(), row.update.as_ref().err()]).flatten();
@@ -114,18 +120,27 @@ async fn read<'a>(
     unassigned: Result<&[Tracked], String>,
     client @ Client { log, clock, .. }: Client<'_>,
 ) -> ClusterRow<'a> {
-    let (freeze, update) = match unassigned {
+    let (freeze, update, unsettled) = match unassigned {
         Ok(unassigned) => {
-            let (freeze, update) = tokio::join!(frozen(log, name, clock.wall()), update(name, unassigned, client));
-            (freeze.map_err(|error| error.to_string()), update.map_err(|failure| failure.to_string()))
+            let (freeze, update, unsettled) = tokio::join!(
+                frozen(log, name, clock.wall()),
+                update(name, unassigned, client),
+                Box::pin(Unsettled::read(name, log, clock))
+            );
+            (freeze.map_err(|error| error.to_string()), update.map_err(|failure| failure.to_string()), unsettled)
         }
-        Err(outage) => (Err(outage.clone()), Err(outage)),
+        Err(outage) => (Err(outage.clone()), Err(outage), Ok(Unsettled::default())),
     };
 
-    let status = match &update {
+    let mut status = match &update {
         Ok(Some(update)) => update.account.status.clone(),
         Ok(None) | Err(_) => Status::of(name, client.poll(name, &[]).await.as_ref(), &History::default(), clock.wall()),
     };
+    match unsettled {
+        Ok(unsettled) => _ = unsettled.add_to(&mut status, false, []),
+        Err(error) if update.is_ok() => warn(&format!("cannot check whether an earlier update needs you: {error}")),
+        Err(_) => {}
+    }
     ClusterRow { name, status, freeze, update }
 }
 

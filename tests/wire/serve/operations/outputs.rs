@@ -196,8 +196,13 @@ async fn a_rollback_lists_each_nodes_types_in_the_order_of_the_current_roles() {
     assert_eq!(update["rollbackSteps"], json!(expected));
     assert_contains(
         update["does"]["rollback"].as_str().unwrap(),
-        &[&format!("When its turn comes, {leader} will resign")],
+        &[&format!("When its turn comes, {leader} will resign"), "A separate update will do this."],
     );
+
+    let path = format!("/api/updates/{}/rollback-plan", running.rig.update);
+    let (_, plan) = running.served.send(Method::POST, &path, &json!({})).await;
+    let nodes = |steps: &[Value]| Vec::from_iter(steps.iter().map(|step| step["node"].clone()));
+    assert_eq!(nodes(plan["steps"].as_array().unwrap()), nodes(&expected), "{plan}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -202,7 +202,7 @@ impl NodeContext<'_> {
     }
 
     fn rollback_failure(&self, running_type: &InstanceType) -> Event {
-        let instance = &self.current.instance;
+        let node = self.node_and_instance();
         let wanted = &self.current.wanted_type;
         let id = self.observed.update;
         let why = match self.last_failure(running_type) {
@@ -210,7 +210,7 @@ impl NodeContext<'_> {
             None => "it was started before its type was changed",
         };
         let remedy = format!(
-            "{instance} could not be restored to its original type {wanted} ({why}), and is running as {running_type}; \
+            "{node} could not be restored to its original type {wanted} ({why}), and is running as {running_type}; \
              after the update has ended, try again: `esdb-rollout rollback {id}`"
         );
 
@@ -229,8 +229,8 @@ impl NodeContext<'_> {
     fn why_not_changed(&self, running_type: &InstanceType) -> (&str, String) {
         let again = self.try_again();
         if let Some(FailedStart { instance_type: tried, code, .. }) = self.last_failure(running_type) {
-            let instance = &self.current.instance;
-            let found = format!("{instance} failed to start as {tried} ({code}), and returned as {running_type}");
+            let node = self.node_and_instance();
+            let found = format!("{node} failed to start as {tried} ({code}), and returned as {running_type}");
             let advice = if lacks_capacity(code) {
                 "EC2 lacks capacity, so request another type with `--target-type`, allow others with \
                  `--fallback-types`, or reserve it before each stop with `--hold-capacity`; or wait, and"

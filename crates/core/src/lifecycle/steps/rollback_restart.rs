@@ -60,7 +60,10 @@ impl NodeContext<'_> {
             TagStatus::InPlace => self.request_stop(seen),
             TagStatus::Missing => {
                 let id = &seen.instance.id;
-                let found = format!("{id} no longer has this update's tag, and cannot be stopped without it");
+                let found = format!(
+                    "{} no longer has this update's tag, and cannot be stopped without it",
+                    self.node_and_instance()
+                );
                 let remedy = format!(
                     "find out who removed the tag, then stop the instance, and the update starts it with its original \
                      type: `aws ec2 stop-instances --instance-ids {id}`"

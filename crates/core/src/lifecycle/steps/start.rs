@@ -381,9 +381,9 @@ impl NodeContext<'_> {
 
     /// Describes a failed start, and the types that remain to be tried.
     fn failed_start_detail(&self, last: &FailedStart) -> String {
-        let id = &self.current.instance;
+        let node = self.node_and_instance();
         let tried = &last.instance_type;
-        let mut detail = format!("{id} failed to start as {tried}: {}", self.why_start_failed(last));
+        let mut detail = format!("{node} failed to start as {tried}: {}", self.why_start_failed(last));
         if let Some(repair) = self.reason_to_quote(last).and_then(repair_of_start) {
             detail += &format!("; {repair}");
         }
@@ -563,7 +563,7 @@ impl NodeContext<'_> {
             }
             InstanceState::Running => Some(self.record_started(seen, false)),
             InstanceState::Pending if self.intent_age() > START_TIMEOUT => {
-                let found = format!("{} has been pending for {}", seen.instance.id, lasting(self.intent_age()));
+                let found = format!("{} has been pending for {}", self.node_and_instance(), lasting(self.intent_age()));
                 Some(self.parked(Code::INSTANCE_STARTS_NOT, found, STUCK_HOST))
             }
             InstanceState::Pending => Some(self.start_awaited()),
@@ -613,9 +613,9 @@ impl NodeContext<'_> {
             return Some(self.start_awaited());
         }
 
-        let id = &seen.instance.id;
+        let node = self.node_and_instance();
         let state = seen.instance.state;
-        let found = format!("{id} is {state}, although its start was requested {} ago", lasting(age));
+        let found = format!("{node} is {state}, although its start was requested {} ago", lasting(age));
         Some(self.parked(Code::INSTANCE_STOPS_NOT, found, STUCK_HOST))
     }
 

@@ -159,7 +159,7 @@ impl NodeContext<'_> {
     pub(super) fn await_stop(&self, seen: &InstanceSeen) -> Proposal {
         let since = self.time_in_step();
         if since > STOP_TIMEOUT {
-            let found = format!("{} has been {} for {}", seen.instance.id, seen.instance.state, lasting(since));
+            let found = format!("{} has been {} for {}", self.node_and_instance(), seen.instance.state, lasting(since));
             return self.parked(Code::INSTANCE_STOPS_NOT, found, STUCK_HOST);
         }
 
@@ -197,9 +197,14 @@ impl NodeContext<'_> {
             || closed_window(self.state, self.observed).is_some()
     }
 
+    /// Such as `esdb-2 (i-0abc)`.
+    pub(super) fn node_and_instance(&self) -> String {
+        format!("{} ({})", self.current.node, self.current.instance)
+    }
+
     /// Fails the node once EC2 has confirmed its termination, which cannot be undone.
     pub(super) fn terminated(&self, seen: &InstanceSeen) -> Proposal {
-        let found = format!("{} is {}", seen.instance.id, seen.instance.state);
+        let found = format!("{} is {}", self.node_and_instance(), seen.instance.state);
         if !is_state_confirmed(seen) {
             return self.wait(Code::INSTANCE_TERMINATED, found, vec![]);
         }

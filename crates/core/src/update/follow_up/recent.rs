@@ -93,18 +93,26 @@ impl<'a> RecentUpdate<'a> {
 
     /// Whether this later update of the cluster has done what `earlier` left, so that a retry would only repeat it.
     pub fn did_the_work_of(self, earlier: RecentUpdate<'_>) -> bool {
-        let Some(plan) = &earlier.state().plan else { return false };
         let Some(request) = &earlier.state().request else { return false };
         let operation = &earlier.update.spec().operation;
-        if !earlier.left_work() || !is_completed(self) || self.update.spec().operation != *operation {
+        if is_completed(earlier) || !is_completed(self) || self.update.spec().operation != *operation {
             return false;
         }
 
-        let mut left = Vec::from_iter(plan.order.iter().filter(|node| !earlier.state().is_finished(node)));
-        // It failed after its last node, so no node's result can be trusted.
-        if left.is_empty() {
-            left.extend(&plan.order);
-        }
+        let left = match &earlier.state().plan {
+            Some(plan) => {
+                let unfinished = Vec::from_iter(plan.order.iter().filter(|node| !earlier.state().is_finished(node)));
+                // If it failed after its last node, no node's result can be trusted.
+                if unfinished.is_empty() { plan.order.iter().collect() } else { unfinished }
+            }
+            None => {
+                let members = self.state().plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
+                let is_requested = |node: &&NodeName| {
+                    if *operation == Operation::Resize { request.resizes(node) } else { request.selects(node) }
+                };
+                members.filter(is_requested).collect()
+            }
+        };
 
         let has_requested_type = |node: &NodeName| {
             let planned = self.state().member(node).map(|member| &member.new_type);
@@ -112,7 +120,7 @@ impl<'a> RecentUpdate<'a> {
         };
         let is_done =
             |node| self.state().is_finished(node) && (*operation != Operation::Resize || has_requested_type(node));
-        left.into_iter().all(is_done)
+        earlier.has_ended() && !left.is_empty() && left.into_iter().all(is_done)
     }
 
     /// Whether it was rolled back while it ran, and so needs no undo.

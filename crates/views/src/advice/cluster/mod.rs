@@ -8,6 +8,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
+use crate::advice::attention::AttentionItem;
 use crate::advice::notices::notice::{Notice, Severity};
 use crate::advice::steps::{self, Step};
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -51,6 +52,9 @@ pub struct Status {
     /// What to do, in order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<Step>,
+    /// Everything that needs an operator, most urgent first. Only the status of a whole cluster has it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub needs_operator: Vec<AttentionItem>,
     /// The members that are down, although no update has taken them out of service.
     #[serde(skip)]
     pub(crate) down: Vec<Member>,

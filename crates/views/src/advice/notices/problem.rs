@@ -21,7 +21,7 @@ use crate::lifecycle::steps::{describe_change, next_start_after};
 use crate::observed::absence::Absence;
 use crate::observed::heard::{LiveObservations, Restarts};
 use crate::recorded::canary::unproven_leader;
-use crate::recorded::park::last_park;
+use crate::recorded::park::{is_down_since_a_park, last_park};
 use crate::recorded::why::{Why, held_by_a_person};
 use crate::recorded::{current_node, events};
 use crate::summary::progress::Progress;
@@ -425,7 +425,7 @@ fn not_responding(unresponsive: &[NodeName]) -> String {
 
 /// A problem that is recorded in the update's own history.
 fn update_problem(progress: &Progress, state: &State, history: &History) -> Option<Why> {
-    if state.broken.is_some() || state.parked.is_some() || state.was_parked_for_its_node() {
+    if state.broken.is_some() || state.parked.is_some() || is_down_since_a_park(state, history.recorded()) {
         return progress.waiting.clone();
     }
     if state.needs_a_person() { held_by_a_person(progress.update, state, history.recorded()) } else { None }

@@ -3,10 +3,10 @@
 use super::Why;
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason::Code;
-use crate::event::Gate;
+use crate::event::{Event, Gate, PauseRequested, UpdatePaused};
 use crate::foreground::BY_APPLY;
 use crate::lifecycle::state::{Recorded, State};
-use crate::recorded::origins;
+use crate::recorded::{events, origins};
 use crate::text;
 use crate::text::commands::{CHECK_THE_DATA, approve_command, resume_command};
 use crate::text::line::Text;
@@ -33,7 +33,28 @@ fn paused(update: UpdateId, state: &State, history: &[Recorded]) -> Option<Why> 
             text!("paused by {}", Text::quoted(&(origins::of_pause(paused, history).brief() + &why)))
         }
     };
+    let detail = Text::join([detail].into_iter().chain(further_pauses(paused, history)), "; ");
     Some(Why::of(Code::PAUSED, detail).remedy(text!("to continue: `{}`", resume_command(update, state))))
+}
+
+/// The other operators' pauses since the last resumption. They had no effect, but `resume` overrules them too.
+fn further_pauses(paused: &UpdatePaused, history: &[Recorded]) -> Vec<Text> {
+    let mut clauses = Vec::new();
+    for (_, event) in events(history) {
+        match event {
+            Event::ResumeRequested(_) | Event::RollbackRequested(_) => clauses.clear(),
+            Event::PauseRequested(PauseRequested { by, why })
+                if (by, why) != (&paused.by, &paused.why) && by.as_deref() != Some(BY_APPLY) =>
+            {
+                let by = by.as_deref().unwrap_or("an unknown user");
+                let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+                clauses.push(text!("also paused by {}", Text::quoted(&format!("{by}{why}"))));
+            }
+            _ => {}
+        }
+    }
+    clauses.dedup();
+    clauses
 }
 
 pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {

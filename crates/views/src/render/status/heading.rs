@@ -42,7 +42,7 @@ impl UpdateStatus {
     }
 
     /// The state, unless it suggests that the update continues by itself although a node is stranded.
-    pub(super) fn heading_word(&self) -> &'static str {
+    pub fn heading_word(&self) -> &'static str {
         let progress = &self.progress;
         let seems_harmless =
             matches!(progress.state(), UpdateState::Running | UpdateState::Waiting) || progress.is_pausing();

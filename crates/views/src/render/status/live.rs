@@ -67,7 +67,8 @@ impl UpdateStatus {
         } else {
             self.heading_word().to_owned()
         };
-        progress.headline_with(state) + if progress.is_rolling_back() { ", rolling back" } else { "" }
+        progress.headline_with(state + progress.cancelling_clause())
+            + if progress.is_rolling_back() { ", rolling back" } else { "" }
     }
 
     fn wait_lines(&self) -> Vec<Text> {

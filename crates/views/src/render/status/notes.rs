@@ -20,6 +20,7 @@ impl UpdateStatus {
         let waivers = progress.waivers.iter().filter(|waiver| waiver.by.as_deref() != Some(WAIVED_BY_TAG));
 
         let mut screen = Screen::of_lines(self.notice_lines(requests));
+        screen.push_all(self.status.attention_lines(Some(progress.update)));
         screen.push_all(waivers.map(|waiver| text!("{}: {}", Tone::Waiting.of("WAIVED"), waiver.line())));
         screen.push_all(progress.versions_line(&self.audience));
         screen.push_all(others.map(|notice| notice.line(self.status.at)));

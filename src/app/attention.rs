@@ -1,0 +1,107 @@
+//! Reads the updates from which [`Status::add_attention`] lists what needs an operator.
+
+use std::collections::BTreeSet;
+
+use crate::codec::{Admissions, decode_admission};
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::event::AdmissionEvent;
+use crate::ports::{Clock, EventLog, ReadError};
+use crate::store::index;
+use crate::store::reads::{RECENT_UPDATES, read_recent_admissions};
+use crate::store::tracked::{Tracked, concurrently};
+use crate::views::attention::{Attention, KnownUpdate, LISTED_FOR};
+use crate::views::status::Status;
+
+/// How many updates are read in search of a failure, and of each kind of request that may be a rejected booking.
+const SEARCHED: usize = 12;
+
+/// Those of a cluster's updates that may need an operator, or may have settled one that did.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Unsettled {
+    /// The admitted ones come last, oldest first.
+    updates: Vec<Tracked>,
+}
+
+impl Unsettled {
+    /// On an ordinary day, only the latest update is read.
+    pub async fn read(cluster: &ClusterName, log: &dyn EventLog, clock: &dyn Clock) -> Result<Self, ReadError> {
+        let now = clock.wall();
+        let (admissions, listed) =
+            tokio::try_join!(read_recent_admissions(log, cluster, RECENT_UPDATES), latest_listed(cluster, log))?;
+        let admitted = Admissions::fold(&admissions).ever;
+        let releases = Vec::from_iter(admissions.iter().rev().filter_map(|stored| match decode_admission(stored)? {
+            AdmissionEvent::UpdateReleased(release) => Some((stored.created, release)),
+            AdmissionEvent::UpdateAdmitted(_) => None,
+        }));
+        let recent = || releases.iter().take_while(|(at, _)| now.duration_since(*at) < LISTED_FOR);
+
+        // Only the release of a planned update has `unreviewed`.
+        let planned = releases.iter().find(|(_, release)| release.unreviewed.is_some());
+        let unplanned = recent().filter(|(_, release)| release.unreviewed.is_none()).take(SEARCHED);
+        let unadmitted = listed.into_iter().filter(|update| !admitted.contains(update)).take(SEARCHED);
+        let released = planned.into_iter().chain(unplanned).map(|(_, release)| release.update);
+
+        let mut found = Self::default();
+        let first = admitted.last().copied().into_iter().chain(released).chain(unadmitted).collect();
+        found.add(first, log, clock).await?;
+        found.updates.retain(|tracked| tracked.is_for(cluster));
+
+        let mut further = Vec::new();
+        if !found.known().any(KnownUpdate::has_selected_a_node) {
+            further.extend(recent().take(SEARCHED));
+        }
+        if let Some(rejected_at) = found.known().filter_map(|update| update.rejected_when_due(now)).min() {
+            further.extend(recent().take_while(|(at, _)| *at >= rejected_at));
+        }
+        let further = further.into_iter().map(|(_, release)| release.update).collect();
+        found.add(further, log, clock).await?;
+
+        found.updates.sort_by_key(|tracked| admitted.iter().position(|update| *update == tracked.update));
+        Ok(found)
+    }
+
+    /// Adds what needs an operator to a status. The `newer` updates replace those that were read: the bookings that wait,
+    /// and last the cluster's active or latest update.
+    pub fn add_to<'a>(
+        &'a self,
+        status: &mut Status,
+        only_awaits_approval: bool,
+        newer: impl IntoIterator<Item = &'a Tracked>,
+    ) -> Option<Attention> {
+        let mut updates = Vec::from_iter(self.known());
+        for tracked in newer {
+            updates.retain(|update| update.id != tracked.update);
+            updates.push(known(tracked));
+        }
+        status.add_attention(only_awaits_approval, &updates)
+    }
+
+    fn known(&self) -> impl Iterator<Item = KnownUpdate<'_>> {
+        self.updates.iter().map(known)
+    }
+
+    async fn add(
+        &mut self,
+        mut unread: BTreeSet<UpdateId>,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<(), ReadError> {
+        unread.retain(|update| self.updates.iter().all(|tracked| tracked.update != *update));
+        let reads = unread.into_iter().map(|update| Tracked::read_unless_refused(log, clock, update));
+        for read in concurrently(reads.collect()).await {
+            self.updates.push(read?);
+        }
+        Ok(())
+    }
+}
+
+fn known(tracked: &Tracked) -> KnownUpdate<'_> {
+    KnownUpdate { id: tracked.update, history: &tracked.history }
+}
+
+/// The cluster's latest requests, newest first.
+async fn latest_listed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Vec<UpdateId>, ReadError> {
+    let entries = index::read_latest(log, index::PAGE - 1).await?.entries;
+    let of_the_cluster = entries.iter().rev().filter(|entry| entry.may_be_for(std::slice::from_ref(cluster)));
+    Ok(of_the_cluster.take(RECENT_UPDATES).map(|entry| entry.update).collect())
+}
