@@ -43,7 +43,7 @@ impl Unsettled {
 
         let mut found = Self::default();
         let first = admitted.last().copied().into_iter().chain(released).chain(unadmitted).collect();
-        found.add(first, log, clock).await?;
+        found.read_more(first, log, clock).await?;
         found.updates.retain(|tracked| tracked.is_for(cluster));
 
         let mut further = Vec::new();
@@ -54,33 +54,28 @@ impl Unsettled {
             further.extend(recent().take_while(|(at, _)| *at >= rejected_at));
         }
         let further = further.into_iter().map(|(_, release)| release.update).collect();
-        found.add(further, log, clock).await?;
+        found.read_more(further, log, clock).await?;
 
         found.updates.sort_by_key(|tracked| admitted.iter().position(|update| *update == tracked.update));
         Ok(found)
     }
 
-    /// Adds what needs an operator to a status. The `newer` updates replace those that were read: the bookings that wait,
-    /// and last the cluster's active or latest update.
-    pub fn add_to<'a>(
-        &'a self,
-        status: &mut Status,
-        only_awaits_approval: bool,
-        newer: impl IntoIterator<Item = &'a Tracked>,
-    ) -> Option<Attention> {
-        let mut updates = Vec::from_iter(self.known());
+    /// The updates, of which the `newer` ones replace those that were read. The last of them must be the cluster's active
+    /// or latest update.
+    pub fn with<'a>(&'a self, newer: impl IntoIterator<Item = &'a Tracked>) -> Vec<&'a Tracked> {
+        let mut updates = Vec::from_iter(&self.updates);
         for tracked in newer {
-            updates.retain(|update| update.id != tracked.update);
-            updates.push(known(tracked));
+            updates.retain(|known| known.update != tracked.update);
+            updates.push(tracked);
         }
-        status.add_attention(only_awaits_approval, &updates)
+        updates
     }
 
     fn known(&self) -> impl Iterator<Item = KnownUpdate<'_>> {
         self.updates.iter().map(known)
     }
 
-    async fn add(
+    async fn read_more(
         &mut self,
         mut unread: BTreeSet<UpdateId>,
         log: &dyn EventLog,
@@ -93,6 +88,11 @@ impl Unsettled {
         }
         Ok(())
     }
+}
+
+/// Calls [`Status::add_attention`].
+pub(crate) fn add(status: &mut Status, only_awaits_approval: bool, updates: &[&Tracked]) -> Option<Attention> {
+    status.add_attention(only_awaits_approval, &Vec::from_iter(updates.iter().copied().map(known)))
 }
 
 fn known(tracked: &Tracked) -> KnownUpdate<'_> {

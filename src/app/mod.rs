@@ -25,7 +25,7 @@ pub(crate) mod plan;
 pub(crate) mod planned_later;
 pub(crate) mod poll;
 pub(crate) mod queue;
-mod recent_updates;
+pub(crate) mod recent_updates;
 pub(crate) mod rejected_requests;
 pub(crate) mod request;
 pub(crate) mod request_differences;

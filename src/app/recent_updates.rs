@@ -19,7 +19,7 @@ const EARLIER: usize = 8;
 
 /// Reads the updates of `clusters` back to `named`, or else to each cluster's latest resize. Those of each cluster
 /// are ordered oldest first, with the requests that wait for a worker.
-pub(super) async fn read(
+pub(crate) async fn read(
     clusters: &[ClusterName],
     named: Option<&Tracked>,
     log: &dyn EventLog,

@@ -100,7 +100,7 @@ fn content_security_policy() -> String {
 }
 
 /// Renders only the timeline, for the web page, which has the same style sheet. Stream content is escaped.
-pub(crate) fn timeline(account: &UpdateStatus, history: &History, at: Timestamp, zone: &TimeZone) -> String {
+pub fn timeline(account: &UpdateStatus, history: &History, at: Timestamp, zone: &TimeZone) -> String {
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history.recorded(), at);
     let chart = timeline::chart(account, &state, &node_updates, history, at, zone, true);
     text::sanitize(&chart.unwrap_or_default().into_string())

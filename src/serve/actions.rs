@@ -1,21 +1,20 @@
 //! Says which actions a caller can take now. The page offers exactly these.
 
+use jiff::Timestamp;
 use serde::Serialize;
 
-use super::cache::LoadedUpdate;
 use super::permissions::{Caller, Permission};
 use super::start;
 use crate::app::bookings::Forecast;
-use crate::app::follow_up::Resolved;
 use crate::app::move_booking::movable;
-use crate::app::steer::SteeringCommand;
+use crate::app::recent_updates;
+use crate::app::steer::{SteeringAction, SteeringCommand, action_for};
 use crate::event::PauseRequested;
-use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::store::tracked::Tracked;
 use crate::update::Update;
-use crate::update::follow_up::{Instruction, Meaning, Verb};
-use crate::views::trouble::LaterUpdates;
+use crate::update::follow_up::{Meaning, Recent, resolve};
+use crate::views::trouble::UpdateStatus;
 
 #[derive(Clone, Copy, Debug, Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -60,19 +59,23 @@ pub(super) fn of_booking(forecast: &Forecast, caller: &Caller, clock: &dyn Clock
     }
 }
 
-pub(super) fn of_update(loaded: &LoadedUpdate, later: &LaterUpdates, caller: &Caller) -> Vec<SteeringCommand> {
-    let update = loaded.tracked.history.update();
+/// `recent` has the update, and those of its cluster on which a `retry` or `rollback` of it depends.
+pub(super) fn of_update(
+    tracked: &Tracked,
+    recent: &[&Tracked],
+    account: &UpdateStatus,
+    caller: &Caller,
+) -> Vec<SteeringCommand> {
+    let later = &account.later;
     let is_possible = |command: &SteeringCommand| {
-        if !loaded.has_ended() {
-            return applies(*command, update);
+        if tracked.state().end.is_none() {
+            return applies(*command, tracked.history.update());
         }
         let is_pointless = later.has_undone_it() || (*command == SteeringCommand::Retry && later.done_by.is_some());
-        loaded.follow_ups.iter().flatten().any(|follow_up| follow_up == command)
-            && later.active.is_none()
-            && !is_pointless
+        requests_an_update(*command, tracked, recent, account.status.at) && later.active.is_none() && !is_pointless
     };
     let possible = SteeringCommand::ALL.into_iter().filter(is_possible);
-    possible.filter(|command| caller.authorize(*command, update.state()).is_ok()).collect()
+    possible.filter(|command| caller.authorize(*command, tracked.state()).is_ok()).collect()
 }
 
 /// Whether a command applies to an update that has not ended.
@@ -97,26 +100,24 @@ fn applies(command: SteeringCommand, update: &Update) -> bool {
     }
 }
 
-/// Those of `retry` and `rollback` that would request an update. They are resolved as if they had been sent. `None` if
-/// the event store is unavailable.
-pub(super) async fn follow_ups(ended: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Option<Vec<SteeringCommand>> {
-    let mut possible = Vec::new();
-    for command in [SteeringCommand::Retry, SteeringCommand::Rollback] {
-        let instruction = Instruction { verb: verb_of(command, ended), by: None, why: None };
-        let warn = |warning: &str| tracing::debug!(warning);
-        match Box::pin(Resolved::of_named(&instruction, ended.clone(), log, clock, warn)).await {
-            Ok(resolved) if matches!(resolved.resolution.meaning, Meaning::Submit(_)) => possible.push(command),
-            Err(failure) if failure.exit() == Exit::Unreachable => return None,
-            Ok(_) | Err(_) => {}
-        }
-    }
-    Some(possible)
+/// Whether a command to an update that has ended would request another one. It is resolved as if it had been sent.
+fn requests_an_update(command: SteeringCommand, ended: &Tracked, recent: &[&Tracked], now: Timestamp) -> bool {
+    let Ok(SteeringAction::Resolve(instruction)) = action_for(ended.update, ended.state(), command, None, None, None)
+    else {
+        return false;
+    };
+    let recent = Vec::from_iter(recent.iter().map(|tracked| tracked.as_recent()));
+    resolve(&instruction, Recent(&recent), now).is_ok_and(|resolution| matches!(resolution.meaning, Meaning::Submit(_)))
 }
 
-/// `command` is `retry` or `rollback`.
-pub(super) fn verb_of(command: SteeringCommand, subject: &Tracked) -> Verb {
-    match command {
-        SteeringCommand::Rollback => Verb::Rollback { of: Some(subject.update), in_window: false },
-        _ => Verb::Retry(subject.update),
+/// Reads the `recent` updates for [`of_update`]. If they cannot be read, there are none, so that no follow-up is offered.
+pub(super) async fn read_recent(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Vec<Tracked> {
+    let is_possible_alone = |command| requests_an_update(command, tracked, &[tracked], clock.wall());
+    if tracked.state().end.is_none() || !SteeringCommand::ALL.into_iter().any(is_possible_alone) {
+        return Vec::new();
     }
+
+    let clusters = Vec::from_iter(tracked.cluster().cloned());
+    let read = recent_updates::read(&clusters, Some(tracked), log, clock, |warning| tracing::warn!("{warning}")).await;
+    read.inspect_err(|failure| tracing::warn!(%failure, "cannot read an update's later ones")).unwrap_or_default()
 }

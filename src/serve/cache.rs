@@ -11,10 +11,8 @@ use futures::StreamExt;
 use futures::future::{join, join_all, join4};
 use serde::Serialize;
 
-use super::actions::follow_ups;
 use super::on_demand::{OnDemand, Publisher, on_demand};
 use crate::app::admissions::admissions_without_leader;
-use crate::app::steer::SteeringCommand;
 use crate::codec::{Admissions, written_at};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
@@ -149,20 +147,12 @@ fn other_types(overview: &Progress) -> String {
 pub(super) struct LoadedUpdate {
     pub tracked: Arc<Tracked>,
     pub reader: StatusReader,
-    /// The commands that would request another update, once it has ended and they have been resolved.
-    pub follow_ups: Option<Vec<SteeringCommand>>,
 }
 
 impl LoadedUpdate {
     /// Wraps an update whose other streams have not been read yet.
     pub fn of(tracked: Tracked, scope: &Scope) -> Self {
-        Self { tracked: Arc::new(tracked), reader: StatusReader::new(scope.clone(), INTERVALS), follow_ups: None }
-    }
-
-    pub async fn resolve_follow_ups(&mut self, log: &dyn EventLog, clock: &dyn Clock) {
-        if self.has_ended() && self.follow_ups.is_none() {
-            self.follow_ups = follow_ups(&self.tracked, log, clock).await;
-        }
+        Self { tracked: Arc::new(tracked), reader: StatusReader::new(scope.clone(), INTERVALS) }
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -379,7 +369,6 @@ impl ReadContext {
         }
 
         loaded.reader.poll_or_log(&loaded.tracked, log, clock).await;
-        loaded.resolve_follow_ups(log, clock).await;
 
         let is_held_by_me = loaded.tracked.state().holder.as_ref().is_some_and(|holder| holder.worker == self.me);
         if is_held_by_me && let Some(silent) = loaded.reader.heard.silent {
@@ -394,12 +383,12 @@ impl ClusterReader {
     async fn read_updates(&mut self, context: &ReadContext) -> Result<(), ReadError> {
         let next = self.admissions.last.map_or(Revision(0), Revision::next);
         let stream = self.name.admission_stream();
-        let unfinished = self.updates.loaded.values().filter(|loaded| loaded.follow_ups.is_none()).cloned().collect();
+        let running = self.updates.loaded.values().filter(|loaded| !loaded.has_ended()).cloned().collect();
         let name = self.name.clone();
         let frozen = read_freeze(&*context.log, &name, context.clock.wall());
         let scheduled_events = events_of_aws(&*context.log, &name, context.clock.wall());
         let (admitted, caught_up, frozen, scheduled_events) =
-            join4(read_all(&*context.log, &stream, next), self.catch_up(unfinished, context), frozen, scheduled_events)
+            join4(read_all(&*context.log, &stream, next), self.catch_up(running, context), frozen, scheduled_events)
                 .await;
 
         self.admissions.read_on(&admitted?);

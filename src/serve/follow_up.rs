@@ -6,7 +6,6 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use serde::Deserialize;
 
-use super::actions::verb_of;
 use super::permissions::{Caller, Permission};
 use super::plan::{self, Plan};
 use super::problem::ApiProblem;
@@ -50,7 +49,11 @@ pub(super) async fn plan(
         )
     };
 
-    let instruction = Instruction { verb: verb_of(command, ended), by, why };
+    let verb = match command {
+        SteeringCommand::Rollback => Verb::Rollback { of: Some(ended.update), in_window: false },
+        _ => Verb::Retry(ended.update),
+    };
+    let instruction = Instruction { verb, by, why };
     let warn = |warning: &str| tracing::warn!("{warning}");
     let resolved = Resolved::of_named(&instruction, ended.clone(), &*server.log, &*server.clock, warn).await?;
     let follow_up = match &resolved.resolution.meaning {

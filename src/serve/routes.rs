@@ -29,7 +29,7 @@ use super::problem::{ApiProblem, MAX_BODY_KIB};
 use super::start::StartBody;
 use super::steer::{SteeringBody, SteeringCommand, carry_out, parse_command};
 use super::view::{ClusterView, EventView, Sources, UpdateView};
-use super::{ServerState, bookings, events, follow_up, freeze, links, metrics, nodes, page, plan, start};
+use super::{ServerState, actions, bookings, events, follow_up, freeze, links, metrics, nodes, page, plan, start};
 use crate::app::names::{fresh_id, update_id};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
@@ -283,8 +283,8 @@ async fn update(
 ) -> Result<Json<UpdateView>, ApiProblem> {
     let mut loaded = load(&server, path, &headers).await?;
     let account = server.status(&mut loaded).await;
-    loaded.resolve_follow_ups(&*server.log, &*server.clock).await;
-    Ok(Json(UpdateView::of(&loaded, account, &caller)))
+    let recent = Box::pin(actions::read_recent(&loaded.tracked, &*server.log, &*server.clock)).await;
+    Ok(Json(UpdateView::of(&loaded, &Vec::from_iter(&recent), account, &caller)))
 }
 
 async fn history(

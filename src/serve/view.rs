@@ -14,6 +14,7 @@ use super::instance_types::InstanceTypes;
 use super::permissions::{Caller, Permission};
 use super::rollback_steps::{RollbackStep, rollback_steps};
 use super::steer::{SteeringCommand, awaited, pause_revision};
+use crate::app::attention;
 use crate::codec::event_data;
 use crate::config::Config;
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -24,6 +25,7 @@ use crate::event::Gate;
 use crate::lifecycle::state::Recorded;
 use crate::lifecycle::state::Verdict;
 use crate::report::NodeStatus;
+use crate::store::tracked::Tracked;
 use crate::update::{History, Update};
 use crate::views::Text;
 use crate::views::absence::Absence;
@@ -115,13 +117,14 @@ struct Heading {
 }
 
 impl UpdateView {
-    pub fn of(loaded: &LoadedUpdate, account: UpdateStatus, caller: &Caller) -> Self {
+    /// For `recent`, see [`actions::of_update`].
+    pub fn of(loaded: &LoadedUpdate, recent: &[&Tracked], account: UpdateStatus, caller: &Caller) -> Self {
         let state = loaded.tracked.state();
         let update = loaded.tracked.history.update();
         let has_ended = state.end.is_some();
         let goes_forward = !has_ended && state.cancelled.is_none() && state.rollback.is_none();
 
-        let commands = actions::of_update(loaded, &account.later, caller);
+        let commands = actions::of_update(&loaded.tracked, recent, &account, caller);
         let skipped = gate_override(update);
         let may_roll_back = commands.contains(&SteeringCommand::Rollback);
         let rollback_steps = if may_roll_back { rollback_steps(state, &account.status) } else { Vec::new() };
@@ -375,16 +378,15 @@ impl ClusterView {
         };
         let nodes = named.as_ref().or(nodes);
 
-        let update = loaded.map(|loaded| UpdateView::of(loaded, loaded.status(nodes, clock), caller));
+        let booked = calendar.bookings.iter().map(|booking| &booking.tracked);
+        let recent = calendar.unsettled.with(booked.chain(loaded.map(|loaded| &*loaded.tracked)));
+        let update = loaded.map(|loaded| UpdateView::of(loaded, &recent, loaded.status(nodes, clock), caller));
         let account = update.as_ref().map(|update| &update.account);
         let mut status = match account {
             Some(account) => account.status.clone(),
             None => Status::of(name, nodes, &History::default(), clock.wall()),
         };
-        let booked = calendar.bookings.iter().map(|booking| &booking.tracked);
-        let newer = booked.chain(loaded.map(|loaded| &*loaded.tracked));
-        let attention =
-            calendar.unsettled.add_to(&mut status, account.is_some_and(UpdateStatus::only_awaits_approval), newer);
+        let attention = attention::add(&mut status, account.is_some_and(UpdateStatus::only_awaits_approval), &recent);
         let out_of_service = match (account, loaded) {
             (Some(account), Some(loaded)) => out_of_service(account, &loaded.tracked.history),
             _ => Vec::new(),

@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use futures::future::join;
 
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
-use crate::app::attention::Unsettled;
+use crate::app::attention::{self, Unsettled};
 use crate::app::bookings::{notices_among, overwrite_notice};
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
@@ -173,7 +173,7 @@ pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, F
         && let Some(unsettled) = or_note(unsettled)
     {
         let only_awaits_approval = account.only_awaits_approval();
-        unsettled.add_to(&mut account.status, only_awaits_approval, [&observed.tracked]);
+        attention::add(&mut account.status, only_awaits_approval, &unsettled.with([&observed.tracked]));
     }
 
     match args.output {
@@ -368,7 +368,7 @@ impl Sources<'_> {
         let Some(name) = name else { return Ok(false) };
         let Some(poll) = self.client.poll(name, &[]).await else { return Ok(false) };
         let mut status = Status::of(name, Some(&poll), &History::default(), self.client.clock.wall());
-        unsettled.add_to(&mut status, false, []);
+        attention::add(&mut status, false, &unsettled.with([]));
         // The seeds alone do not show who the members are.
         if !poll.has_a_response() {
             status.members.clear();

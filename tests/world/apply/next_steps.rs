@@ -95,6 +95,7 @@ async fn a_retry_is_advised_only_once_the_cluster_is_free_and_while_it_is_needed
     assert_eq!(fixture.apply(&superseding).result().await, Ok(Exit::Completed));
     for output in outputs(&fixture.rig, failed).await {
         assert!(output.contains("so no retry is needed") && !output.contains(&retry), "{output}");
+        assert!(output.contains("(VcpuLimitExceeded), and returned as m6i.large"), "{output}");
     }
 }
 

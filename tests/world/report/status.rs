@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use esdb_rollout::domain::availability::{ClusterPoll, PolledNode};
 use esdb_rollout::event::{Event, RollbackRequested};
+use esdb_rollout::report::timeline;
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::views::trouble::{LiveObservations, UpdateStatus};
 use esdb_rollout_rig::{Rig, quick_world, request};
@@ -203,7 +204,7 @@ async fn the_rollback_of_a_node_that_does_not_rejoin_keeps_its_alert_and_has_a_s
     let status = UpdateStatus::in_history(rig.update, &booting, &LiveObservations::default(), now);
     assert_eq!(status.problem().and_then(|alert| alert.title.as_deref()), Some("esdb-4 is DOWN"), "{status}");
 
-    let report = render(&status, &booting, now, None);
+    let report = timeline(&status, &booting, now, &TimeZone::UTC);
     let steps = Regex::new(r"<summary>(Stop|Rejoin) <span>(\d+m)?[^,<]*(, given up)?").unwrap();
     let steps =
         steps.captures_iter(&report).map(|step| (step[1].to_owned(), step.get(2).is_some(), step.get(3).is_some()));
@@ -212,20 +213,4 @@ async fn the_rollback_of_a_node_that_does_not_rejoin_keeps_its_alert_and_has_a_s
         Vec::from_iter(steps),
         expected.map(|(name, is_long, is_given_up)| (name.to_owned(), is_long, is_given_up))
     );
-}
-
-#[test]
-fn a_failure_keeps_its_stored_cause_after_a_later_update_has_done_its_work() {
-    let remedy = "esdb-4 took too long; read its log";
-    let failed = json!({ "node": "esdb-4", "code": "nodeTimeout", "remedy": remedy, "leftIn": "stopped" });
-    let events = and(until("completed", "InstanceStopped"), "NodeFailed", failed);
-    let mut end = recorded("completed").pop().unwrap()["data"].take();
-    end["code"] = json!("nodeTimeout");
-    end["remedy"] = json!(remedy);
-    let events = and(events, "UpdateFailed", end);
-
-    let mut heard = LiveObservations::default();
-    heard.later.done_by = Some(UpdateId(Uuid::max()));
-    let text = status_with(&events, &heard).to_string();
-    assert!(text.contains(remedy) && text.contains("no retry is needed"), "{text}");
 }

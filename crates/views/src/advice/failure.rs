@@ -15,6 +15,7 @@ use crate::event::{CanarySelected, Event, Operation, Outcome, UpdateRequested};
 use crate::lifecycle::state::{End, FirstFailure, State};
 use crate::observed::later::LaterUpdates;
 use crate::recorded::events;
+use crate::recorded::old_streams::cause_by_text;
 use crate::recorded::start_error::StartError;
 use crate::recorded::task_failure::TaskFailure;
 use crate::summary::progress::Progress;
@@ -162,7 +163,7 @@ impl Facts<'_> {
         Some(summary)
     }
 
-    /// The stored failure, whose prose is only quoted, because its advice is outdated.
+    /// The stored failure without the advice in its prose.
     fn without_advice(&self) -> Option<FailureSummary> {
         let failed_node = events(self.history.recorded()).find_map(|(_, event)| match event {
             Event::NodeFailed(failed) => Some(format!(" on {}", failed.node)),
@@ -170,13 +171,13 @@ impl Facts<'_> {
         });
         let start_error = self.state.failure.as_ref().and_then(|failure| StartError::causing(failure, self.history));
 
-        let stored = self.stored()?;
-        let prose = stored.remedy.as_ref().map(|prose| text!(", and reported: \"{}\"", Text::quoted(prose)));
+        let failed = format!("the update failed{}", failed_node.unwrap_or_default());
+        let cause = self.state.failure.as_ref().and_then(|failure| cause_by_text(&failure.remedy));
         Some(FailureSummary {
-            cause: Some(text!("the update failed{}{}", failed_node.unwrap_or_default(), prose.unwrap_or_default())),
+            cause: Some(Text::join([failed].into_iter().chain(cause), ": ")),
             remedy: None,
             ec2_message: start_error.map(|error| error.message.to_owned()),
-            ..stored
+            ..self.stored()?
         })
     }
 

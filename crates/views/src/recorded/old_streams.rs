@@ -15,6 +15,12 @@ pub fn lacks_added_fields(history: &History) -> bool {
     !events(history.recorded()).any(|(_, event)| matches!(event, Event::UpdateAccepted(e) if e.spec.is_some()))
 }
 
+/// The cause in a failure's remedy, which has no field for it: the clauses before the first that has code.
+pub(crate) fn cause_by_text(remedy: &str) -> Option<String> {
+    let clauses = Vec::from_iter(remedy.split("; ").take_while(|clause| !clause.contains('`')));
+    (!clauses.is_empty()).then(|| clauses.join("; "))
+}
+
 /// The nodes that the text of the current park or delay reports as unresponsive.
 pub fn unresponsive_by_text(state: &State) -> Vec<NodeName> {
     let text = match (&state.parked, &state.delayed) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::app::attention::Unsettled;
+use crate::app::attention::{self, Unsettled};
 use crate::app::failure::Failure;
 use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::client::Client;
@@ -137,7 +137,7 @@ async fn read<'a>(
         Ok(None) | Err(_) => Status::of(name, client.poll(name, &[]).await.as_ref(), &History::default(), clock.wall()),
     };
     match unsettled {
-        Ok(unsettled) => _ = unsettled.add_to(&mut status, false, []),
+        Ok(unsettled) => _ = attention::add(&mut status, false, &unsettled.with([])),
         Err(error) if update.is_ok() => warn(&format!("cannot check whether an earlier update needs you: {error}")),
         Err(_) => {}
     }

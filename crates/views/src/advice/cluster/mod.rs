@@ -63,7 +63,7 @@ pub struct Status {
     pub(crate) in_service: Option<(usize, usize)>,
     #[serde(skip)]
     #[cfg_attr(feature = "schema", schemars(with = "crate::domain::time::TimestampSchema"))]
-    pub(crate) at: Timestamp,
+    pub at: Timestamp,
 }
 
 impl Status {
