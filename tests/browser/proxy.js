@@ -45,7 +45,7 @@ export class FailingProxy {
     const { method, url = '/' } = request;
     const isStatus = url === '/api/clusters';
     if (this.reply) return this.reply;
-    if (this.losesStreams && request.headers['cache-control']) return BAD_GATEWAY;
+    if (this.losesStreams && method === 'GET' && !isStatus) return BAD_GATEWAY;
 
     const { authorization = '', 'cache-control': cacheControl = '' } = request.headers;
     const headers = { authorization, 'cache-control': cacheControl, 'content-type': 'application/json' };
