@@ -7,6 +7,8 @@ use esdb_rollout_core::update::History;
 use esdb_rollout_views::{Audience, timeline};
 use sha2::{Digest, Sha256};
 use tracing::Level;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 use crate::play::Played;
 
@@ -28,14 +30,15 @@ impl Write for HashedLog {
     }
 }
 
-/// From now on, hashes every log line with its target. `StatusCheck::compare` logs each status, and
-/// `Checker::check_access` what is written to an event store with users.
+/// From now on, hashes what the judge logs: each status, in `StatusCheck::compare`, and what is written to an event store
+/// with users, in `Checker::check_access`. The product's log lines are left out, because a refactoring may move them.
 pub fn hash_the_log() {
-    let format = tracing_subscriber::fmt().without_time().with_ansi(false).with_max_level(Level::TRACE);
-    format.with_writer(|| HashedLog).init();
+    let of_the_judge = Targets::new().with_target(env!("CARGO_CRATE_NAME"), Level::TRACE);
+    let format = tracing_subscriber::fmt::layer().without_time().with_ansi(false).with_writer(|| HashedLog);
+    tracing_subscriber::registry().with(format.with_filter(of_the_judge)).init();
 }
 
-/// The hash of the seed that this thread has just played: its log, trace, stored events and timelines.
+/// The hash of the seed that this thread has just played: its statuses, trace, stored events and timelines.
 pub fn hash_of(played: &Played) -> String {
     let mut hash = LOGGED.take();
     hash.update(&played.trace);
