@@ -1,7 +1,7 @@
 //! The pre-stop checks on quorum and leadership: whether a node may be stopped ([`BEFORE_A_STOP`]), or a leader made to
 //! resign ([`resign_blockers`]). Each check returns its blockers, if any. Missing information counts as a blocker.
 //!
-//! `steps/pre_stop_checks.rs` acts on the results. `crates/core/tests/rules/audit/pre_stop_checks.rs` tests each check.
+//! `steps/pre_stop_checks.rs` acts on the results. `crates/core/tests/rules/update/pre_stop_checks.rs` tests each check.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -165,3 +165,34 @@ fn only_the_return_of_its_own_instance_ends_a_recovery_start() {
     recovery.note_return(&state, &confirmed(0, InstanceState::Running));
     assert!(recovery.spent);
 }
+
+/// The failure of a previous start does not apply to a start whose intent is not acknowledged yet.
+#[test]
+fn a_start_that_was_not_called_has_not_failed() {
+    let mut s = valid();
+    let start = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "observed": [] });
+    let mut stopped = start.clone();
+    stopped["ec2"] = json!({ "state": "stopped" });
+    s.events.push(("InstanceStopped", stopped));
+    s.events.push(("InstanceStartRequested", start));
+    s.instance_state = InstanceState::Stopped;
+    s.silent = vec![0];
+    s.pending_seen = true;
+
+    let read_back = |at| CurrentIntent { revision: Revision(7), first_sent: at, acknowledged: None, called: None };
+    s.intent = Some(read_back(ago(2)));
+    assert!(s.next().waiting().is_some_and(|w| w.code == "storeAwaited"), "{:?}", s.next());
+
+    // An expired intent is retried. The slow event store is also reported.
+    s.intent = Some(read_back(ago(6)));
+    let Proposal::Record(facts) = s.next() else { panic!("{:?}", s.next()) };
+    assert!(matches!(facts[..], [Event::TypeModificationRequested(_), Event::StepDelayed(_)]), "{facts:?}");
+
+    // The same description after a call does show a failure.
+    s.intent.as_mut().unwrap().called = Some((ago(1), None));
+    assert!(
+        matches!(s.next(), Proposal::Record(f) if matches!(f[..], [Event::InstanceStartFailed(_)])),
+        "{:?}",
+        s.next()
+    );
+}

@@ -141,3 +141,33 @@ fn a_rollbacks_first_wait_ends_a_park_and_a_stored_retry_of_it_stays_legal() {
     let retried = waiting.then(&[("RetryRequested", json!({ "answers": answers })), ("UpdateResumed", json!({}))]);
     assert_eq!(retried.later(1).state.broken, None);
 }
+
+/// A replica that stays down would otherwise block the stop of the other replica.
+#[test]
+fn a_replica_that_is_down_is_selected_first() {
+    let mut scenario = valid();
+    scenario.events.truncate(4);
+
+    // Add a second replica, and update only the two replicas.
+    let plan = scenario.plan_mut();
+    let mut another = plan["members"][REPLICA].clone();
+    another["node"] = json!(name(4));
+    another["instance"] = json!(id(4));
+    another["address"]["port"] = json!(4);
+    plan["members"].as_array_mut().unwrap().push(another);
+    plan["order"] = json!([name(3), name(4)]);
+    scenario.nodes.push(NodeStatus::up_to_date(NodeState::ReadOnlyReplica));
+    scenario.polls = DOWN;
+
+    for down in [3, 4] {
+        scenario.silent = vec![down];
+        let next = scenario.evaluate(|state, observed| {
+            let mut instances = observed.instances.clone();
+            instances.extend([3, 4].map(|n| (id(n), instances[&id(0)].clone())));
+            next_step(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
+        });
+
+        let Proposal::Record(facts) = &next else { panic!("{next:?}") };
+        assert!(matches!(&facts[..], [Event::NodeSelected(selected)] if selected.node == name(down)), "{next:?}");
+    }
+}

@@ -190,3 +190,63 @@ fn a_leader_does_not_resign_beside_a_voter_that_is_down() {
         ("a voter is down", leader().down_for(2, 10).later(1), "wait agreementAwaited"),
     ]);
 }
+
+#[test]
+fn a_pause_or_cancellation_aborts_a_pending_stop() {
+    let stops = |s: &Scenario| matches!(s.next(), Proposal::Act(a) if a.call == stop(0));
+    let unfenced = || Scenario { fence: false, ..valid() };
+    let mut s = unfenced();
+    assert!(stops(&s), "{:?}", s.next());
+
+    s.events.push(("PauseRequested", json!({})));
+    assert!(matches!(s.next(), Proposal::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
+
+    s.events.push(("UpdatePaused", json!({})));
+    assert!(s.next().waiting().is_some_and(|w| w.code == "stopCalledOff"), "{:?}", s.next());
+
+    let mut s = unfenced();
+    s.events.push(("CancelRequested", json!({})));
+    assert!(s.next().waiting().is_some_and(|w| w.code == "stopCalledOff"), "{:?}", s.next());
+}
+
+/// The node was unresponsive before and the call was never made, so no operator is needed.
+#[test]
+fn an_expired_stop_intent_is_retried_or_aborted_even_if_the_node_is_unresponsive() {
+    let mut s = Scenario { silent: vec![0], polls: DOWN, fence: false, ..valid() };
+    let expired = CurrentIntent { revision: Revision(5), first_sent: ago(6), acknowledged: Some(ago(6)), called: None };
+    s.intent = Some(expired);
+    let is_retried = |next| matches!(next, Proposal::Record(f) if matches!(f[..], [Event::InstanceStopRequested(_)]));
+    assert!(is_retried(s.next()), "{:?}", s.next());
+
+    s.events.push(("CancelRequested", json!({})));
+    let is_aborted = |next: Proposal| match next {
+        Proposal::Record(facts) => {
+            matches!(&facts[..], [Event::ForeignChangeSeen(f)] if (&*f.what, &*f.found) == (STOP_NOT_DONE, TURNED_BACK))
+        }
+        _ => false,
+    };
+    assert!(is_aborted(s.next()), "{:?}", s.next());
+}
+
+#[test]
+fn a_tag_is_confirmed_by_two_recent_descriptions() {
+    let mut scenario = tagging();
+    scenario.tags[0] = Some(tag(UPDATE, 5));
+
+    // How often EC2 has reported the tag, the seconds between the first and the last report, and the age of the last.
+    for (times, apart, age, is_confirmed) in [(2, 1, 3, true), (1, 1, 3, false), (2, 0, 3, false), (2, 1, 4, false)] {
+        let next = scenario.evaluate(|state, observed| {
+            let mut instances = observed.instances.clone();
+            let seen = instances.get_mut(&id(0)).unwrap();
+            seen.at = ago(age);
+            seen.fence_since = ago(age + apart);
+            seen.fence_times = times;
+            next_step(state, &Observed { instances: &instances, ..observed.clone() }, NOW)
+        });
+        assert_eq!(
+            matches!(next, Proposal::Record(_)),
+            is_confirmed,
+            "{times} times, {apart} s apart, {age} s ago: {next:?}"
+        );
+    }
+}

@@ -169,3 +169,64 @@ fn a_node_no_longer_counts_as_unreachable_once_it_responds() {
     assert!(is_unreachable(rejoined().unreachable_for(0, UNREACHED)), "only its peers reach it");
     assert!(!is_unreachable(rejoined()), "it responds again");
 }
+
+/// The time for which a node was down does not count as a stalled catch-up.
+#[test]
+fn a_node_that_was_down_for_long_is_given_time_to_catch_up() {
+    let scenario = catching_up();
+    let watch = scenario.observations(Some(ago(700)));
+    for (seconds_since_rejoin, is_stalled) in [(1, false), (700, true)] {
+        let next = scenario.next_after(seconds_since_rejoin, &watch);
+        assert_eq!(
+            matches!(next, Proposal::Record(_)),
+            is_stalled,
+            "{seconds_since_rejoin} s after it rejoined: {next:?}"
+        );
+    }
+}
+
+#[test]
+fn a_slow_catch_up_parks_after_the_node_timeout() {
+    for (seconds_since_rejoin, limit, parks) in [(700, 800, false), (700, 300, true), (400, 300, false)] {
+        let mut scenario = catching_up();
+        scenario.request_mut()["nodeTimeoutSeconds"] = json!(limit);
+        let next = scenario.next_after(seconds_since_rejoin, &scenario.observations(None));
+        assert_eq!(matches!(next, Proposal::Record(_)), parks, "{seconds_since_rejoin} s of {limit}: {next:?}");
+    }
+}
+
+/// A supervisor restarts the process once after a truncation, so only repeated restarts park the update.
+#[test]
+fn a_crash_looping_node_parks_the_update() {
+    let scenario = catching_up();
+    for (starts, parks) in [(3, false), (4, true)] {
+        let mut watch = scenario.observations(None);
+        for start in 1..=starts {
+            let mut view = scenario.view(0, scenario.polls + start);
+            view.members[0].process = ProcessId(Uuid::from_u128(100 + u128::from(start)));
+            watch.absorb(&name(0), NOW, Answer::View { view, live: Some(true) });
+        }
+
+        let next = scenario.next_after(1, &watch);
+        assert_eq!(matches!(next, Proposal::Record(_)), parks, "{starts} starts: {next:?}");
+    }
+}
+
+/// A node reports the priority that it had when it last refreshed its gossip entry.
+#[test]
+fn a_restored_priority_needs_a_refreshed_gossip_entry() {
+    let lowered = json!({ "original": 3, "priority": -1 });
+    let facts = [
+        ("PriorityLoweringRequested", lowered.clone()),
+        ("PriorityLowered", lowered),
+        ("PriorityRestorationRequested", json!({ "priority": 3 })),
+    ];
+
+    // The call is made at poll 4 of 5, so only the last refresh follows it.
+    for (refreshed, is_restored) in [(5, true), (4, false)] {
+        let restoring = calling(Call::SetPriority { address: address(1), priority: 3 }, LEADER, &facts);
+        let mut scenario = Scenario { refreshed, priority: 3, ..restoring };
+        scenario.intent.as_mut().unwrap().called = Some((ago(1), None));
+        assert_eq!(matches!(scenario.next(), Proposal::Record(_)), is_restored, "{:?}", scenario.next());
+    }
+}

@@ -218,3 +218,14 @@ fn unreadable_options_suggest_an_archiver_only_on_a_replica_whose_version_has_th
     assert_eq!(doubted_nodes("25.0.1"), [name(REPLICA)]);
     assert_eq!(doubted_nodes("24.10.14"), []);
 }
+
+#[test]
+fn planning_waits_for_not_before() {
+    for (second, code) in [(1, "notBefore"), (0, "surveying")] {
+        let mut s = valid();
+        s.events.truncate(2);
+        s.request_mut()["notBefore"] = json!(jiff::Timestamp::from_second(second).unwrap());
+        let Proposal::Wait(waiting) = s.next() else { panic!("{:?}", s.next()) };
+        assert_eq!(waiting.code, code, "{second} s in the future");
+    }
+}

@@ -210,3 +210,35 @@ fn a_gate_that_only_reads_precedes_every_preparation() {
         }
     }
 }
+
+/// Acknowledgements are appends, which can fail for as long as the node is down.
+#[test]
+fn node_recovery_comes_before_acknowledging_commands() {
+    let mut s = valid();
+    let stopped = json!({ "node": name(0), "attempt": 1, "instance": id(0), "type": "a.old", "ec2": { "state": "stopped" }, "observed": [] });
+    s.events.push(("InstanceStopped", stopped));
+    s.events.push(("PauseRequested", json!({})));
+    s.instance_state = InstanceState::Stopped;
+    s.silent = vec![0];
+    s.intent = None;
+    assert!(
+        matches!(s.next(), Proposal::Record(f) if matches!(f[..], [Event::TypeModificationRequested(_)])),
+        "{:?}",
+        s.next()
+    );
+
+    // Without a leader of the event store, the worker makes a recovery start.
+    s.store = StoreSeen { away_since: Some(Moment::default()), leader_reported: Some(false), ..StoreSeen::default() };
+    let starts = |next: Proposal| match next {
+        Proposal::Act(a) => {
+            a.call == Call::StartInstance { instance: id(0) } && a.warrant == Warrant::RecoveryStart(Revision(5))
+        }
+        _ => false,
+    };
+    assert!(starts(s.next()), "{:?}", s.next());
+
+    // Commands are acknowledged while the node's recovery only has to wait.
+    s.store = StoreSeen::default();
+    s.instance_state = InstanceState::Stopping;
+    assert!(matches!(s.next(), Proposal::Record(f) if matches!(f[..], [Event::UpdatePaused(_)])), "{:?}", s.next());
+}
