@@ -59,7 +59,7 @@ pub struct Outage {
 
 impl Outage {
     fn of(current: &NodeUpdate, until: Timestamp) -> Option<Self> {
-        let was_restarted = current.marks.contains_key(&Step::Started) && !current.ran_on();
+        let was_restarted = current.marks.contains_key(&Step::Started) && !current.kept_running;
         let (from, phases) = match (current.marks.get(&Step::Stopping), current.task_started_at()) {
             (Some(stop), _) => (*stop, Phase::ALL.as_slice()),
             (None, Some(task)) if was_restarted => (task, Phase::TASK_PHASES.as_slice()),

@@ -992,7 +992,8 @@ async fn a_failed_read_does_not_advance_the_last_read_time() {
 
     let before = last_read().await.expect("it was read once");
     tokio::time::sleep(Duration::from_millis(2500)).await;
-    assert_eq!(last_read().await, Some(before));
+    // The time is derived from two clocks, and so varies by a millisecond.
+    assert!((last_read().await.unwrap() - before).abs() < 0.1);
 
     outage.0.store(false, Ordering::SeqCst);
     served.until("/api/updates", is_complete).await;

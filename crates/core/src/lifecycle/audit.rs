@@ -333,7 +333,7 @@ fn no_other_update_is_running(input: &AuditInput<'_>) -> Result<(), String> {
 /// such a restoration.
 fn can_be_restored(input: &AuditInput<'_>) -> Result<(), String> {
     ensure(input.state.broken.is_none(), "the update's history is invalid")?;
-    if input.current.has_a_task() {
+    if input.current.step == Step::Task {
         // A task neither changes the type nor stops the instance.
         return ensure(input.current.started_type.is_none(), "the node's task has already run");
     }

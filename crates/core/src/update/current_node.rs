@@ -1,7 +1,7 @@
 //! The one answer about the current node: what the update does to it, whether it serves, and whether it may restart.
 //!
 //! [`Step`] counts a task as out of service, although a node serves throughout its scavenge. Other crates
-//! therefore use this module, and Clippy forbids them the predicates of that type.
+//! therefore use this module.
 
 use jiff::Timestamp;
 
@@ -33,7 +33,7 @@ impl Activity {
     pub fn of(current: &NodeUpdate) -> Self {
         match current.step {
             step if step < Step::Stopping => Self::Preparing,
-            _ if current.has_a_task() => Self::Task,
+            Step::Task => Self::Task,
             _ if current.is_in_task() => Self::AfterTask,
             step if step < Step::Rejoined => Self::Restarting,
             Step::Rejoined => Self::CatchingUp,
@@ -152,7 +152,7 @@ fn service(state: &State, update: &Update, current: &NodeUpdate, is_silent: bool
         Activity::Task | Activity::AfterTask if is_rebooted => Service::Down,
         Activity::Task | Activity::AfterTask if awaits_restart => Service::AwaitsRestart,
         Activity::Task => Service::InTask,
-        Activity::AfterTask if current.ran_on() => Service::InTask,
+        Activity::AfterTask if current.kept_running => Service::InTask,
         Activity::AfterTask | Activity::Restarting => Service::Down,
     }
 }

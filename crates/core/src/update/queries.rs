@@ -135,7 +135,7 @@ impl Update {
         }
 
         let Some(current) = &self.state.current else { return false };
-        let serves_during_its_task = current.has_a_task() && self.spec.operation.leaves_the_node_serving();
+        let serves_during_its_task = current.step == Step::Task && self.spec.operation.leaves_the_node_serving();
         current.step.out_of_service() && !serves_during_its_task
     }
 

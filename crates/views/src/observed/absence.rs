@@ -6,7 +6,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{CLUSTER_DIFFERS, OTHER_INSTANCE_OFF, is_instance_gone};
 use crate::event::{Event, NodeResult};
-use crate::lifecycle::state::{End, NodeUpdate, State, Step};
+use crate::lifecycle::state::{End, State, Step};
 use crate::observed::heard::LiveObservations;
 use crate::observed::members::Member;
 use crate::recorded::current_node::down_since;
@@ -84,7 +84,8 @@ fn of_current_node(state: &State, history: &History, heard: &LiveObservations, n
     absence.is_out_of_service = current.activity.is_under_way() || current.is_restart_expected;
 
     // During a command or scavenge, a node is out only while the poll shows that it does not serve.
-    let has_served = current.service == Service::Up && state.current.as_ref().is_some_and(NodeUpdate::ran_on);
+    let has_served =
+        current.service == Service::Up && state.current.as_ref().is_some_and(|current| current.kept_running);
     if current.service == Service::InTask || has_served {
         match heard.polled(state, current.node) {
             Some(polled) if !polled.serves() => {

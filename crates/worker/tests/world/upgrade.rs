@@ -22,7 +22,7 @@ use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::scavenge::Scavenged;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::event::{ResumeRequested, RetryRequested};
-use esdb_rollout_core::lifecycle::state::{Body, End, Recorded, State, fold};
+use esdb_rollout_core::lifecycle::state::{Body, End, Recorded, State, Step, fold};
 use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_core::update::Update;
 use esdb_rollout_rig::{Rig, lines, with_group_access};
@@ -129,7 +129,9 @@ fn decoded(events: &[StoredEvent]) -> Vec<Recorded> {
 
 /// Formats a state as the fixtures' `folded` field does: the current node, the number of results, and the flags.
 fn summary(state: &State) -> String {
-    let current = state.current.as_ref().map_or("-".into(), |node| format!("{}:{:?}", node.node, node.step));
+    // The releases that wrote the fixtures had one step for a task and a reboot.
+    let step = |step| if step == Step::Task { Step::Rebooting } else { step };
+    let current = state.current.as_ref().map_or("-".into(), |node| format!("{}:{:?}", node.node, step(node.step)));
     let flags = [
         (" parked", state.parked.is_some()),
         (" paused", state.paused.is_some()),

@@ -123,9 +123,7 @@ impl State {
             current.step_seen = seen;
             current.failed_starts.clear();
             current.rebooted = false;
-            if !current.ran_on() {
-                current.reboot_refused = None;
-            }
+            current.reboot_refused = None;
         }
     }
 

@@ -9,9 +9,6 @@ use crate::domain::ids::{InstanceId, InstanceType, NodeName, ProcessId, Revision
 use crate::domain::time::Moment;
 use crate::event::{CaughtUp, NodeRejoined, PhaseSeconds, PlannedMember, Role};
 
-/// Marks a node whose process kept running throughout its task.
-pub const NOT_RESTARTED: &str = "notRestarted";
-
 /// An intent whose outcome has not been recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OpenIntent {
@@ -115,6 +112,8 @@ pub struct NodeUpdate {
     pub rebooted: bool,
     /// The reason why the reboot failed permanently, if it did.
     pub reboot_refused: Option<String>,
+    /// Whether the node's process kept running throughout its task, and has not been restarted since.
+    pub kept_running: bool,
     pub failed_starts: Vec<FailedStart>,
     /// The node's first recorded gossip entry after the start.
     pub rejoined: Option<NodeRejoined>,
@@ -180,34 +179,23 @@ impl NodeUpdate {
         }
     }
 
-    /// Whether a task is running instead of a stop. The node may stay in service throughout. The reboot of an
-    /// unresponsive node uses the same step, but always follows a stop.
-    pub fn has_a_task(&self) -> bool {
-        self.step == Step::Rebooting && self.recovery_start.is_none()
-    }
-
     /// When the node's task was first started, unless the instance has been stopped since the node was selected.
     pub fn task_started_at(&self) -> Option<jiff::Timestamp> {
         if self.marks.contains_key(&Step::Stopping) {
             return None;
         }
-        self.marks.get(&Step::Rebooting).copied()
+        self.marks.get(&Step::Task).copied()
     }
 
     /// Whether the node's task is running, or has ended and the node has neither rejoined nor been stopped since.
-    pub fn is_in_task(&self) -> bool {
+    pub(crate) fn is_in_task(&self) -> bool {
         let was_stopped = self.marks.range(Step::Stopping..Step::Started).next().is_some();
-        self.has_a_task() || (self.step == Step::Started && !was_stopped)
-    }
-
-    /// Whether the node's process kept running throughout its task.
-    pub fn ran_on(&self) -> bool {
-        self.reboot_refused.as_deref() == Some(NOT_RESTARTED)
+        self.step == Step::Task || (self.step == Step::Started && !was_stopped)
     }
 
     /// The name of the current phase, for display.
     pub fn doing(&self) -> &'static str {
-        if self.has_a_task() { "running a task" } else { self.step.name() }
+        if self.step == Step::Task { "running a task" } else { self.step.name() }
     }
 
     /// Applies an intent, which starts or retries a step.
@@ -239,7 +227,7 @@ impl NodeUpdate {
     pub fn phases(&self, now: jiff::Timestamp) -> PhaseSeconds {
         let mark = |step: Step| self.marks.get(&step).copied();
         let selected = mark(Step::Selected).unwrap_or(now);
-        let stopping = mark(Step::Stopping).or_else(|| mark(Step::Rebooting)).unwrap_or(now);
+        let stopping = mark(Step::Stopping).or_else(|| mark(Step::Task)).unwrap_or(now);
         let stopped = mark(Step::Stopped).unwrap_or(stopping);
         let modified = mark(Step::Modified).unwrap_or(stopped);
         let started = mark(Step::Started).unwrap_or(modified);

@@ -93,7 +93,7 @@ impl State {
     }
 
     /// The node on which a new process is attributed to this update: the current node, until it has caught up.
-    pub fn restarting_node(&self) -> Option<&NodeName> {
+    pub(crate) fn restarting_node(&self) -> Option<&NodeName> {
         self.current.as_ref().filter(|current| current.caught_up.is_none()).map(|current| &current.node)
     }
 
@@ -178,7 +178,7 @@ impl State {
     /// the meantime do not clear this.
     pub fn was_parked_for_its_node(&self) -> bool {
         let Some(current) = &self.current else { return false };
-        let is_down = current.step.out_of_service() && current.step < Step::Rejoined && !current.has_a_task();
+        let is_down = current.step.out_of_service() && current.step < Step::Rejoined && current.step != Step::Task;
         if self.end.is_some() || !is_down {
             return false;
         }

@@ -23,7 +23,9 @@ pub enum Step {
     Starting,
     StartFailed,
     Started,
-    /// The instance is being rebooted because its node is unresponsive, or a task is running.
+    /// A reboot, command or scavenge runs in place of the stop. The node may serve throughout.
+    Task,
+    /// The instance is being rebooted because its node is unresponsive.
     Rebooting,
     /// The node is responding.
     Rejoined,
@@ -35,8 +37,8 @@ pub enum Step {
 }
 
 impl Step {
-    /// Whether this update has the node out of service in this step.
-    pub fn out_of_service(self) -> bool {
+    /// Whether this update has the node out of service in this step. That includes every task.
+    pub(crate) fn out_of_service(self) -> bool {
         self >= Step::Stopping && self < Step::CaughtUp
     }
 
@@ -57,7 +59,8 @@ impl Step {
             Step::Starting => "starting",
             Step::StartFailed => "start failed",
             Step::Started => "booting",
-            Step::Rebooting => "rebooting",
+            // Stored delays have this name for a task too.
+            Step::Task | Step::Rebooting => "rebooting",
             Step::Rejoined => "catching up",
             Step::CaughtUp => "caught up",
             Step::RestoringPriority => "restoring priority",

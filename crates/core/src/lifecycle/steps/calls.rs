@@ -156,7 +156,7 @@ impl NodeContext<'_> {
             Step::Started => self.started(),
             Step::Rejoined => self.rejoined(),
             Step::CaughtUp => self.caught_up(),
-            Step::Rebooting if self.current.has_a_task() => self.task_runs(),
+            Step::Task => self.task_runs(),
             Step::Tagging
             | Step::LoweringPriority
             | Step::Resigning

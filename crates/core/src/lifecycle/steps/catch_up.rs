@@ -341,7 +341,7 @@ impl NodeContext<'_> {
     }
 
     fn judge_data(&self, track: &NodeTrack) -> DataJudgement {
-        if self.current.ran_on() && self.own_entry().map(|own| own.process) == self.current.original_process() {
+        if self.current.kept_running && self.own_entry().map(|own| own.process) == self.current.original_process() {
             return DataJudgement { kept: DataKept::Yes, how: "its process did not restart".into() };
         }
 

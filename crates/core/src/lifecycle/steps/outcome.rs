@@ -34,7 +34,7 @@ impl NodeContext<'_> {
         if let Some(lowered) = self.current.lowered {
             // After a task, a restart cannot be confirmed if the previous process is unknown.
             let is_uncertain = self.current.process_before.is_none() && !self.current.has_stop_intent();
-            if self.current.ran_on() || is_uncertain {
+            if self.current.kept_running || is_uncertain {
                 return self.restore(lowered, 1);
             }
             let has_restarted = caught_up.map(|event| event.instance_id_of_process) != self.current.process_before;

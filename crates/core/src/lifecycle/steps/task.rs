@@ -1,6 +1,4 @@
 //! Waits for a task (reboot, command or scavenge), which runs instead of an instance stop. `Update::decide` runs it.
-//!
-//! `State` has no step for a task, and represents it as `Rebooting` (`NodeUpdate::has_a_task`).
 
 use super::pre_stop_checks::closed_window;
 use super::{NodeContext, Proposal};

@@ -59,7 +59,7 @@ impl NodeContext<'_> {
         if let Some(next) = self.external_stop_or_termination(seen) {
             return next;
         }
-        let kept_running = self.current.ran_on();
+        let kept_running = self.current.kept_running;
         if let Some(own) = self.own_entry()
             && (kept_running || !self.is_old_process(own))
         {
@@ -82,7 +82,7 @@ impl NodeContext<'_> {
             // After a task, the node can stay in service for a while before it restarts.
             waited = waited.min(self.observed.watch.polls_failed_for(&self.current.node, self.now));
         }
-        let was_reboot_refused = self.current.reboot_refused.is_some() && !kept_running;
+        let was_reboot_refused = self.current.reboot_refused.is_some();
         let was_stop_refused = self.current.stop_refused.is_some();
         if waited > self.observed.policy.first_answer_timeout || was_reboot_refused || was_stop_refused {
             return self.handle_unresponsive(seen, waited);

@@ -1,7 +1,8 @@
 //! The one decision function of an update.
 //!
 //! The node lifecycle (`lifecycle/steps/`) proposes a step. `stages.rs` ranks that proposal against pending effects,
-//! their outcomes, the cleanups, and the gates before a node (`gates.rs`). Most of those are in `features/`.
+//! their outcomes, the cleanups, and the gates before a node (`gates.rs`). Most of those are in `features/`. Its four tables
+//! are the whole order.
 
 mod account;
 mod data_loss;
@@ -63,10 +64,7 @@ impl Update {
             _ => needs_another_worker,
         };
 
-        // A wait may become the record of a delay or an outage. These come last, because they only report.
-        let decision = self.with_delay_records(decision, inputs, now);
-        let decision = self.with_outage_records(decision, inputs, now);
-        let decision = context.with_workloads(decision);
+        let decision = context.with_reports(decision);
         Directive { decision, polls, needs_another_worker, can_handle_no_node }
     }
 
@@ -102,10 +100,7 @@ impl Update {
             needs_another_worker: None,
             can_handle_no_node,
         };
-        if let Some(decision) = context.in_wrong_account() {
-            return without_polls(decision, true);
-        }
-        if let Some(decision) = context.in_another_cluster() {
+        if let Some(decision) = context.refusal_of_the_worker() {
             return without_polls(decision, true);
         }
         if self.state.plan.is_none() || self.state.end.is_some() || matches!(context.proposal, Proposal::Done(_)) {
@@ -125,12 +120,8 @@ impl Update {
         };
         let needs_another_worker = context.node_left_drained(&gates).cloned();
 
-        let decision = context.with_silence_after_command(context.run_stages(&gates));
-        let decision = context.park_if_suspension_lifted(decision);
-        match context.blocked_by_unknown_owner(&decision) {
-            Some(decision) => Directive { decision, polls, needs_another_worker, can_handle_no_node: true },
-            None => Directive { decision, polls, needs_another_worker, can_handle_no_node: false },
-        }
+        let (decision, can_handle_no_node) = context.corrected(context.run_stages(&gates));
+        Directive { decision, polls, needs_another_worker, can_handle_no_node }
     }
 }
 

@@ -229,7 +229,7 @@ impl DecisionContext<'_> {
             restart: terms.and_then(|terms| terms.restart),
             disk: self.disk(&node),
             node,
-            attempt: current.next_attempt(Step::Rebooting),
+            attempt: current.next_attempt(Step::Task),
             instance,
             task: task.to_owned(),
             run: run_id(self.observed.update, current),
@@ -333,7 +333,7 @@ impl DecisionContext<'_> {
     /// problem, if any.
     fn missed_effect(&self, current: &NodeUpdate) -> Option<String> {
         match &self.update.spec.operation {
-            Operation::Reboot => current.ran_on().then(|| super::reboot::not_restarted(&current.node)),
+            Operation::Reboot => current.kept_running.then(|| super::reboot::not_restarted(&current.node)),
             Operation::Run(run) => {
                 // A release that planned without the default of the expected version also ran without it.
                 let checks = &self.state.plan.as_ref()?.checks;

@@ -1,8 +1,8 @@
-//! The stages of a decision, as one ordered list. The first stage that has a step decides.
+//! The order of a decision, as four tables: refusals, stages, corrections and reports.
 //!
-//! If none has, the lifecycle's proposal stands, as `operation.rs` adapts it. The stages are skipped before the plan,
-//! after the end, and while another worker holds the lease. Afterwards, a wait may become a record: of a silent node, a
-//! lifted suspension, a delay or an outage.
+//! The first refusal or stage that has a step decides. If none has, the lifecycle's proposal stands, as `operation.rs`
+//! adapts it. The stages and corrections are skipped before the plan, after the end, and while another worker holds the
+//! lease.
 //!
 //! An intent creates an obligation: run `after_node`, release capacity, resume the Auto Scaling group, stop the
 //! scavenge. Any worker finishes it, or records its failure, before the update ends. A paused update, or one outside
@@ -14,7 +14,12 @@ use crate::lifecycle::action::Call;
 use crate::lifecycle::steps::{Proposal, answer_command};
 use crate::update::Decision;
 
+type Refusal = fn(&DecisionContext<'_>) -> Option<Decision>;
 type Stage = fn(&DecisionContext<'_>, &Gates<'_>) -> Option<Decision>;
+type Rewrite = fn(&DecisionContext<'_>, Decision) -> Decision;
+
+/// Why this worker may handle no node of the update.
+const REFUSALS: &[Refusal] = &[|d| d.in_wrong_account(), |d| d.in_another_cluster()];
 
 /// Calls come first, because an intent expires within seconds. A stopped node's recovery precedes the gates.
 const STAGES: &[Stage] = &[
@@ -60,10 +65,45 @@ const STAGES: &[Stage] = &[
     |d, _| d.await_peer_calls(),
 ];
 
+/// Each may replace the step of the stages. An intent that remains then needs the instances' confirmed owner.
+const CORRECTIONS: &[Rewrite] = &[
+    // Report a node that is silent after its command.
+    |d, decision| d.with_silence_after_command(decision),
+    // Park again for a lifted suspension, once the node is back.
+    |d, decision| d.park_if_suspension_lifted(decision),
+];
+
+/// These apply to every decision. They come last, because they only report.
+const REPORTS: &[Rewrite] = &[
+    // Turn a wait into the record of its delay.
+    |d, decision| d.update.with_delay_records(decision, d.inputs, d.now),
+    // Turn a wait or the end into the record of an outage.
+    |d, decision| d.update.with_outage_records(decision, d.inputs, d.now),
+    // Add the projections and subscription groups to the events.
+    |d, decision| d.with_workloads(decision),
+];
+
 impl DecisionContext<'_> {
+    pub(super) fn refusal_of_the_worker(&self) -> Option<Decision> {
+        REFUSALS.iter().find_map(|refusal| refusal(self))
+    }
+
     /// The step of the first stage that has one, or else the lifecycle's proposal.
     pub(super) fn run_stages(&self, gates: &Gates<'_>) -> Decision {
         STAGES.iter().find_map(|stage| stage(self, gates)).unwrap_or_else(|| self.lifecycle_step())
+    }
+
+    /// The corrected step, and whether this worker can handle no node until it knows the owner.
+    pub(super) fn corrected(&self, step: Decision) -> (Decision, bool) {
+        let step = CORRECTIONS.iter().fold(step, |step, correct| correct(self, step));
+        match self.blocked_by_unknown_owner(&step) {
+            Some(instead) => (instead, true),
+            None => (step, false),
+        }
+    }
+
+    pub(super) fn with_reports(&self, decision: Decision) -> Decision {
+        REPORTS.iter().fold(decision, |decision, report| report(self, decision))
     }
 
     fn lifecycle_call(&self) -> Option<Decision> {

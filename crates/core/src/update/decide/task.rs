@@ -11,7 +11,7 @@ use crate::domain::time::Moment;
 use crate::event::{Event, Evidence, Operation, Outcome, TaskEnded, TaskResult};
 use crate::lifecycle::observed::InstanceSeen;
 use crate::lifecycle::safety::stop_blockers;
-use crate::lifecycle::state::NodeUpdate;
+use crate::lifecycle::state::{NodeUpdate, Step};
 use crate::lifecycle::steps::{Proposal, is_put_off};
 use crate::update::fold::TaskRun;
 use crate::update::{CommandJob, Decision, Execution, SideEffect};
@@ -80,7 +80,7 @@ impl RunEnd {
 
 impl DecisionContext<'_> {
     pub(in crate::update) fn open_task(&self) -> Option<OpenTask<'_>> {
-        let current = self.state.current.as_ref().filter(|current| current.has_a_task())?;
+        let current = self.state.current.as_ref().filter(|current| current.step == Step::Task)?;
         let run = self.update.task.run.as_ref().filter(|run| run.ended.is_none())?;
         let name = self.update.spec.operation.task_name()?;
         Some(OpenTask { name, current, run })

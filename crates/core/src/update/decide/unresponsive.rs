@@ -20,13 +20,13 @@ impl DecisionContext<'_> {
             return None;
         }
 
-        let when = if current.has_a_task() { "during" } else { "after" };
+        let when = if current.step == Step::Task { "during" } else { "after" };
         Some(self.delay(None, Code::NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command)))
     }
 
     /// The wait for a running task, or that delay.
     pub(in crate::update) fn during_task(&self, waiting: Waiting) -> Decision {
-        let is_running = self.state.current.as_ref().is_some_and(|current| current.step == Step::Rebooting);
+        let is_running = self.state.current.as_ref().is_some_and(|current| current.step == Step::Task);
         if is_running && let Some(delay) = self.silence_delay() { delay } else { Decision::Wait(waiting) }
     }
 

@@ -107,6 +107,7 @@ pub(super) fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
         Step::Starting => (Code::START_AWAITED, format!("starting {node}")),
         Step::StartFailed => (Code::START_AWAITED, format!("{node} failed to start; retrying")),
         Step::Started => (Code::ANSWER_AWAITED, format!("{node} is booting, and is not responding yet")),
+        Step::Task => (Code::TASK_RUNS, format!("running a task on {node}")),
         Step::Rebooting => (Code::ANSWER_AWAITED, format!("rebooting {node} because it did not respond")),
         Step::Rejoined => (Code::CATCH_UP_AWAITED, format!("{node} is catching up with the leader")),
         Step::CaughtUp => (Code::CATCH_UP_AWAITED, format!("{node} has caught up")),

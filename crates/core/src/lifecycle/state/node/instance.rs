@@ -5,7 +5,7 @@ use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::event::*;
-use crate::lifecycle::state::{FailedStart, NOT_RESTARTED, NodeUpdate, Recorded, State, Step};
+use crate::lifecycle::state::{FailedStart, NodeUpdate, Recorded, State, Step};
 
 /// The number of most recent failed starts that are kept: three days' worth at one start every five minutes.
 const FAILED_STARTS_MAX: usize = 1_000;
@@ -83,6 +83,7 @@ impl NodeUpdate {
     pub(super) fn start(&mut self, e: &InstanceStarted, recorded: &Recorded) {
         self.started_type = Some(e.instance_type.clone());
         self.reboot_refused = None;
+        self.kept_running = false;
         self.started_by_recovery |= e.return_ticket;
         self.reach(Step::Started, recorded);
     }
@@ -107,6 +108,7 @@ impl NodeUpdate {
 
     pub(super) fn reboot(&mut self, e: &InstanceRebooted, recorded: &Recorded) {
         self.reboot_refused = e.code.as_deref().filter(|code| is_permanent_reboot_failure(code)).map(excerpt);
+        self.kept_running = false;
         self.reach(Step::Started, recorded);
     }
 
@@ -115,7 +117,7 @@ impl NodeUpdate {
         self.check_instance("TaskStarted", &e.instance)?;
         self.process_before = e.process.or(self.process_before);
         // Older workers recorded no end for an interrupted attempt.
-        self.task_may_have_run |= self.step == Step::Rebooting;
+        self.task_may_have_run |= self.step == Step::Task;
 
         // A rerun may start on a node that has lost its data and been refilled, so it is no reference for that data.
         if !self.task_may_have_run {
@@ -123,7 +125,7 @@ impl NodeUpdate {
             self.process_before_task = self.process_before;
             self.stop_seen = Some(recorded.seen);
         }
-        self.intend(Step::Rebooting, e.attempt, recorded);
+        self.intend(Step::Task, e.attempt, recorded);
         Ok(())
     }
 
@@ -142,7 +144,7 @@ impl NodeUpdate {
         self.rebooted = true;
         self.recovery_start = Some(recorded.revision);
         self.started_type = Some(self.old_type.clone());
-        self.reboot_refused = (!e.restarted).then(|| NOT_RESTARTED.to_owned());
+        self.kept_running = !e.restarted;
         self.reach(Step::Started, recorded);
     }
 

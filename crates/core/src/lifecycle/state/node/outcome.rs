@@ -20,9 +20,7 @@ impl NodeUpdate {
 
     /// Notes a late restart. A task can end before the restart that it causes.
     fn note_process(&mut self, process: ProcessId) {
-        if self.ran_on() && self.process_before != Some(process) {
-            self.reboot_refused = None;
-        }
+        self.kept_running &= self.process_before == Some(process);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Records the outages of members and of the quorum that the update did not cause.
 //!
-//! It has no stage: afterwards, `with_outage_records` may turn a wait into a record. Of all decisions, only the wait
+//! It has no stage: as one of the `REPORTS`, it may turn a wait into a record. Of all decisions, only the wait
 //! for a starting voter (`decide/down_members.rs`) reads these events.
 
 mod decide;
