@@ -23,8 +23,13 @@ pub(crate) struct Unsettled {
 }
 
 impl Unsettled {
-    /// On an ordinary day, only the latest update is read.
-    pub async fn read(cluster: &ClusterName, log: &dyn EventLog, clock: &dyn Clock) -> Result<Self, ReadError> {
+    /// On an ordinary day, only the latest update is read, unless that is already `known`.
+    pub async fn read(
+        cluster: &ClusterName,
+        known: Option<&Tracked>,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<Self, ReadError> {
         let now = clock.wall();
         let (admissions, listed) =
             tokio::try_join!(read_recent_admissions(log, cluster, RECENT_UPDATES), latest_listed(cluster, log))?;
@@ -41,7 +46,7 @@ impl Unsettled {
         let unadmitted = listed.into_iter().filter(|update| !admitted.contains(update)).take(SEARCHED);
         let released = planned.into_iter().chain(unplanned).map(|(_, release)| release.update);
 
-        let mut found = Self::default();
+        let mut found = Self { updates: Vec::from_iter(known.cloned()) };
         let first = admitted.last().copied().into_iter().chain(released).chain(unadmitted).collect();
         found.read_more(first, log, clock).await?;
         found.updates.retain(|tracked| tracked.is_for(cluster));

@@ -63,7 +63,7 @@ async fn refresh(
         let booked = calendar.bookings.iter().map(|booking| booking.tracked.update).collect();
         let version = Some((admitted, listed, booked));
         if calendar.version != version {
-            calendar.unsettled = Arc::new(Unsettled::read(cluster, log, clock).await?);
+            calendar.unsettled = Arc::new(Unsettled::read(cluster, None, log, clock).await?);
             calendar.version = version;
         }
     }

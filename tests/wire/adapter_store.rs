@@ -159,6 +159,8 @@ async fn appends_and_reads() {
     assert_eq!(log.read(&s, Revision(1), 1).await.unwrap(), all[1..2]);
     assert_eq!(log.read(&s, Revision(3), 5).await.unwrap(), []);
     assert_eq!(log.read_last(&s).await.unwrap().unwrap().revision, Revision(2));
+    assert_eq!(log.read_latest(&s, 2).await.unwrap(), all[1..]);
+    assert_eq!(log.read_latest(&s, 5).await.unwrap(), all);
 
     // `read_back` takes the most events to return, and then the most to scan.
     let end = log.end_of_log().await.unwrap().unwrap();

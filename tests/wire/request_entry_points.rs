@@ -49,6 +49,10 @@ impl LogWrapper for Capture {
         Ok(Vec::new())
     }
 
+    async fn read_latest(&self, _: &StreamName, _: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        Ok(Vec::new())
+    }
+
     async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
         let checkpoint = stored("CheckpointMoved", &json!({ "commit": 0, "prepare": 0 }));
         Ok(if s.as_str() == "updateWorkerCheckpoint" { Some(checkpoint) } else { None })

@@ -787,7 +787,7 @@ async fn a_requester_cannot_approve_with_approve_others() {
     assert_eq!(served.steer(rig.update, "approve", approval).await.0, 202);
 }
 
-/// The example of `docs/how-to/resize-from-an-alarm.md`, with an event as CloudWatch sends it to a function.
+/// The example of `tests/python/alarm.md`, with an event as CloudWatch sends it to a function.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_alarm_that_is_delivered_twice_starts_one_update() {
     let python = std::env::var("ESDB_ROLLOUT_PYTHON").unwrap_or_else(|_| "python3".into());

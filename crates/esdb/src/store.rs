@@ -592,6 +592,12 @@ impl EventLog for EventStoreLog {
         Ok(self.calls.read_stream(stream, StreamPosition::End, 1, deadline).await?.pop())
     }
 
+    async fn read_latest(&self, stream: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        let mut events = self.calls.read_stream(stream, StreamPosition::End, max, Instant::now() + CALL_BUDGET).await?;
+        events.reverse();
+        Ok(events)
+    }
+
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
         let deadline = Instant::now() + CALL_BUDGET;
         let last = self.calls.read_all_back(StreamPosition::End, 1, deadline).await?;

@@ -117,6 +117,11 @@ impl LogWrapper for Tapped<dyn EventLog> {
         denied(&*self.tap, s)?;
         self.intercept(Kind::Read, s.as_str(), self.inner.read_last(s)).await
     }
+    async fn read_latest(&self, s: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        denied(&*self.tap, s)?;
+        let found = self.intercept(Kind::Read, s.as_str(), self.inner.read_latest(s, max)).await;
+        if self.tap.hides(s.as_str()) { Ok(vec![]) } else { found }
+    }
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
         denied(&*self.tap, &StreamName::from("$all"))?;
         self.intercept(Kind::Read, "$all", self.inner.end_of_log()).await

@@ -101,6 +101,10 @@ impl LogWrapper for LoggedIn {
         self.authorise_read(stream.as_str(), self.log.read_last(stream).await)
     }
 
+    async fn read_latest(&self, stream: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        self.authorise_read(stream.as_str(), self.log.read_latest(stream, max).await)
+    }
+
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
         self.authorise_read("$all", self.log.end_of_log().await)
     }

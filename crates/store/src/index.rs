@@ -29,6 +29,17 @@ pub struct Entries {
     pub next: Revision,
 }
 
+impl Entries {
+    fn extend(&mut self, page: &[StoredEvent]) {
+        for event in page {
+            self.next = event.revision.next();
+            if let Some(Listing { update, cluster }) = Listing::decode(event) {
+                self.entries.push(Entry { revision: event.revision, update, cluster });
+            }
+        }
+    }
+}
+
 pub fn stream() -> StreamName {
     INDEX_STREAM.into()
 }
@@ -78,12 +89,7 @@ pub async fn read_from(log: &dyn EventLog, from: Revision) -> Result<Entries, Re
     let mut read = Entries { entries: Vec::new(), next: from };
     loop {
         let page = log.read(&stream(), read.next, PAGE as usize).await?;
-        for event in &page {
-            read.next = event.revision.next();
-            if let Some(Listing { update, cluster }) = Listing::decode(event) {
-                read.entries.push(Entry { revision: event.revision, update, cluster });
-            }
-        }
+        read.extend(&page);
         if page.len() < PAGE as usize {
             return Ok(read);
         }
@@ -92,11 +98,12 @@ pub async fn read_from(log: &dyn EventLog, from: Revision) -> Result<Entries, Re
 
 /// The last `count` entries, oldest first.
 pub async fn read_latest(log: &dyn EventLog, count: u64) -> Result<Entries, ReadError> {
-    let end = end(log).await?;
-    if end == Revision(0) {
-        return Ok(Entries { entries: Vec::new(), next: end });
+    if count > PAGE {
+        return read_from(log, Revision(end(log).await?.0.saturating_sub(count))).await;
     }
-    read_from(log, Revision(end.0.saturating_sub(count))).await
+    let mut read = Entries { entries: Vec::new(), next: Revision(0) };
+    read.extend(&log.read_latest(&stream(), count as usize).await?);
+    Ok(read)
 }
 
 pub async fn contains(log: &dyn EventLog, update: UpdateId) -> Result<bool, ReadError> {

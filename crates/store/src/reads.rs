@@ -58,12 +58,16 @@ pub async fn read_recent_admissions(
     updates: usize,
 ) -> Result<Vec<StoredEvent>, ReadError> {
     let stream = cluster.admission_stream();
-    let Some(last) = log.read_last(&stream).await? else { return Ok(Vec::new()) };
 
     // An update has an admission and a release. With other events in between, the whole stream is read.
-    let from = Revision(last.revision.0.saturating_sub((updates as u64).saturating_mul(2)));
-    let recent = read_all(log, &stream, from).await?;
-    if from == Revision(0) || Admissions::fold(&recent).ever.len() >= updates.max(1) {
+    let count = updates.saturating_mul(2).saturating_add(1);
+    let mut recent = log.read_latest(&stream, count.min(PAGE)).await?;
+    if let Some(last) = recent.last()
+        && recent.len() == PAGE
+    {
+        recent = read_all(log, &stream, Revision(last.revision.next().0.saturating_sub(count as u64))).await?;
+    }
+    if recent.len() < count || Admissions::fold(&recent).ever.len() >= updates.max(1) {
         return Ok(recent);
     }
     read_all(log, &stream, Revision(0)).await

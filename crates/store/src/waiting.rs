@@ -77,17 +77,21 @@ pub async fn requests(
     clusters: &[ClusterName],
     search: Search,
 ) -> Result<Waiting, ReadError> {
-    let Some(checkpoint) = Checkpoint::read(log).await?.record else { return Ok(Waiting::default()) };
+    // An unlisted request is looked for before the index is read, because a worker may list it meanwhile.
+    let read_offer =
+        async { if search == Search::All && log.has_users().await { offered(log).await } else { Ok(None) } };
+    let (checkpoint, offer) = futures::join!(Checkpoint::read(log), read_offer);
+    let Some(checkpoint) = checkpoint?.record else { return Ok(Waiting::default()) };
+    let offer = offer?;
 
-    // An unlisted request is looked for first, because a worker may list it meanwhile.
-    let unlisted = match search {
-        Search::Listed => Candidates::default(),
-        Search::All if log.has_users().await => {
-            Candidates { requests: Vec::from_iter(offered(log).await?), interruption: None }
-        }
-        Search::All => requests_in_log(log, checkpoint.position()).await,
-    };
-    let entries = index::read_from(log, checkpoint.first_unprocessed()).await?.entries;
+    let mut unlisted = Candidates::default();
+    if search == Search::All && !log.has_users().await {
+        unlisted = requests_in_log(log, checkpoint.position()).await;
+    }
+    let (listed, used_offer) =
+        futures::join!(index::read_from(log, checkpoint.first_unprocessed()), unless_unused(log, offer));
+    let entries = listed?.entries;
+    unlisted.requests.extend(used_offer);
 
     let mut requests = checkpoint.waiting;
     requests.extend(entries.iter().filter(|entry| entry.may_be_for(clusters)).map(|entry| entry.update));
@@ -95,6 +99,12 @@ pub async fn requests(
     let mut seen = BTreeSet::new();
     requests.retain(|update| seen.insert(*update));
     Candidates { requests, interruption: unlisted.interruption }.read(log, clock, clusters).await
+}
+
+/// The offered ID, unless its stream is known to be empty, as it nearly always is.
+async fn unless_unused(log: &dyn EventLog, offer: Option<UpdateId>) -> Option<UpdateId> {
+    let is_unused = matches!(log.read_last(&offer?.stream()).await, Ok(None));
+    if is_unused { None } else { offer }
 }
 
 /// Those of the [`requests`] that are bookings, in the order in which they start.

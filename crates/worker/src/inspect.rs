@@ -51,11 +51,12 @@ pub(super) async fn inspect(
         .map(|(name, member)| (member.instance.id.clone(), started_with(request, operation, name, &member.instance)))
         .collect();
 
-    let described = describe_each(&present_types, |instance_type| cluster.fleet.type_info(instance_type)).await;
+    let describing = describe_each(&present_types, |instance_type| cluster.fleet.type_info(instance_type));
+    let (described, inspection) = tokio::join!(describing, cluster.fleet.inspect(&instances));
     for (instance_type, info) in described {
         survey.present_types.insert(instance_type.clone(), info.map_err(Unanswered::from));
     }
-    survey.inspection = cluster.fleet.inspect(&instances).await;
+    survey.inspection = inspection;
 }
 
 /// The parts of a [`Survey`] that are read while EC2 is queried.

@@ -51,23 +51,19 @@ pub(super) async fn survey_details(
         }
     }
 
-    if operation.stops_the_instance() {
-        let ids = survey.members.values().map(|member| member.instance.id.clone()).filter(InstanceId::is_known);
-        match cluster.fleet.client_tokens(&ids.collect::<Vec<_>>()).await {
-            Ok(tokens) => details.client_tokens = tokens,
-            Err(error) => {
-                fleet_failed(error, survey);
-                return None;
-            }
-        }
-    }
+    let ids =
+        Vec::from_iter(survey.members.values().map(|member| member.instance.id.clone()).filter(InstanceId::is_known));
+    let read_tokens = async {
+        if operation.stops_the_instance() { cluster.fleet.client_tokens(&ids).await } else { Ok(Default::default()) }
+    };
 
     // A stopped instance cannot respond, and has nothing in memory to lose.
     let running =
         Vec::from_iter(survey.members.iter().filter(|(_, member)| member.instance.state == InstanceState::Running));
     let asked_for_usage = if may_scale_down(survey) { running.clone() } else { Vec::new() };
     let admin = &cluster.admin;
-    let (options, usages) = tokio::join!(
+    let (tokens, options, usages) = tokio::join!(
+        read_tokens,
         read_each(running, |(_, member)| admin.options(&member.address)),
         read_each(asked_for_usage, |(_, member)| query_node(&member.address, admin.usage(&member.address)))
     );
@@ -79,6 +75,14 @@ pub(super) async fn survey_details(
     for ((name, _), usage) in usages {
         if let Some(usage) = usage.flatten() {
             details.usage.insert(name.clone(), usage);
+        }
+    }
+
+    match tokens {
+        Ok(tokens) => details.client_tokens = tokens,
+        Err(error) => {
+            fleet_failed(error, survey);
+            return None;
         }
     }
 

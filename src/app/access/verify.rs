@@ -31,13 +31,15 @@ pub(crate) async fn verify(
     method: Method,
     supports_policies: bool,
 ) -> Result<Verdict, Failure> {
-    if method == Method::StreamAcls
-        && let Some(stream) = first_unlocked(log, config).await?
-    {
-        return Ok(Verdict::Unlocked(stream));
+    let mut tested = LockTest::Unknown;
+    if method == Method::StreamAcls {
+        let (unlocked, test) = tokio::join!(first_unlocked(log, config), lock_test::run(log));
+        if let Some(stream) = unlocked? {
+            return Ok(Verdict::Unlocked(stream));
+        }
+        tested = test?;
     }
 
-    let tested = if method == Method::StreamAcls { lock_test::run(log).await? } else { LockTest::Unknown };
     match tested {
         LockTest::Works => Ok(Verdict::InEffect),
         LockTest::Denied => Ok(Verdict::Unverified),

@@ -1,14 +1,15 @@
 //! `list`: prints the updates of the configured clusters, newest first.
 
+mod admitted;
 mod since;
 
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
-use futures::StreamExt;
+use futures::{StreamExt, TryStreamExt};
 use jiff::Timestamp;
 
-use crate::app::admissions::DELETED_MAX;
+use self::admitted::AdmittedUpdates;
 use crate::app::bookings::{self, Forecast};
 use crate::app::failure::{Failure, skip_unreadable};
 use crate::app::names::cluster_named;
@@ -21,18 +22,15 @@ use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::print::note;
 use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::scheduled_events;
-use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason::EARLIER_DATA_LOSS;
 use crate::domain::words::count;
 use crate::event::window::date;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog, ReadError, SystemClock};
-use crate::store::admission::superseding_update;
-use crate::store::reads::read_recent_admissions;
+use crate::ports::{Clock, ReadError, SystemClock};
 use crate::store::status::{SEARCHED_FOR_A_RETRY, is_denied_in_time};
-use crate::store::tracked::{Tracked, concurrently, read_many};
+use crate::store::tracked::{Tracked, concurrently};
 use crate::store::waiting::bookings_among;
 use crate::views::notice::{Notice, Severity};
 use crate::views::progress::Progress;
@@ -103,22 +101,27 @@ pub async fn execute(args: ListArgs, client: Client<'_>) -> Result<Exit, Failure
 
     let total_limit = limit.saturating_mul(clusters.len());
     let mut requests = RejectedRequests::new(clusters.clone(), total_limit);
-    let (unassigned, ()) =
-        tokio::try_join!(unassigned_requests(log, clock, &clusters, note), requests.refresh(log, clock, note))?;
+    let search = async {
+        let unassigned = unassigned_requests(log, clock, &clusters, note).await?;
+        // A worker may have admitted a request during the search.
+        let read_end = async |cluster: &ClusterName| log.read_last(&cluster.admission_stream()).await;
+        let ends = concurrently(clusters.iter().map(read_end).collect());
+        Ok::<_, Failure>((unassigned, tokio::join!(ends, Surroundings::read(&clusters, args.output, client))))
+    };
+    let read_admitted = |cluster| AdmittedUpdates::read(cluster, limit, log, clock);
+    let parts = futures::stream::iter(Vec::from_iter(clusters.iter().map(read_admitted))).buffered(CONCURRENT_CLUSTERS);
+    let (search, refreshed, parts) =
+        tokio::join!(Box::pin(search), requests.refresh(log, clock, note), parts.try_collect::<Vec<_>>());
+    let (unassigned, (ends, surroundings)) = search?;
+    refreshed?;
+
     let RejectedRequests { rejected, has_earlier, .. } = requests;
     let mut listed = UpdateList { is_cut: has_earlier && rejected.len() == total_limit, ..UpdateList::default() };
-
-    let unassigned = &unassigned;
-    let of_cluster = |cluster| async move {
-        let mut part = UpdateList::default();
-        part.add(cluster, unassigned, limit, log, clock).await.map(|()| part)
-    };
-    let mut parts =
-        futures::stream::iter(Vec::from_iter(clusters.iter().map(of_cluster))).buffered(CONCURRENT_CLUSTERS);
-    while let Some(part) = parts.next().await.transpose()? {
-        listed.updates.extend(part.updates);
-        listed.is_incomplete |= part.is_incomplete;
-        listed.is_cut |= part.is_cut;
+    for ((cluster, mut admitted), end) in clusters.iter().zip(parts?).zip(ends) {
+        if admitted.may_be_older_than(end) {
+            admitted = read_admitted(cluster).await?;
+        }
+        listed.add(cluster, &unassigned, admitted, limit);
     }
 
     let mut accounts = listed.accounts(client, args.output).await;
@@ -130,7 +133,7 @@ pub async fn execute(args: ListArgs, client: Client<'_>) -> Result<Exit, Failure
 
     let mut forecasts = Vec::new();
     for cluster in &clusters {
-        match bookings::forecasts(cluster, unassigned, None, log, clock).await {
+        match bookings::forecasts(cluster, &unassigned, None, log, clock).await {
             Ok(of_cluster) => forecasts.extend(of_cluster),
             Err(error) => listed.skip(error, format!("what will become of the bookings of {cluster}"))?,
         }
@@ -142,9 +145,9 @@ pub async fn execute(args: ListArgs, client: Client<'_>) -> Result<Exit, Failure
         && let Some(message) = unknown_cluster(log, clock, config, cluster).await?
     {
         note(&message);
-        client.note(Screen::of_lines(ActiveFreezes::read(&clusters, log, clock).await.lines(clock)));
+        client.note(Screen::of_lines(surroundings.freezes.lines(clock)));
     } else if !accounts.is_empty() || !listed.is_incomplete {
-        print_accounts(&accounts, &forecasts, Vec::new(), &clusters, args.output, client).await?;
+        print_accounts(&accounts, &forecasts, Vec::new(), surroundings, args.output, client)?;
     }
 
     if listed.is_cut {
@@ -153,16 +156,30 @@ pub async fn execute(args: ListArgs, client: Client<'_>) -> Result<Exit, Failure
     Ok(if listed.is_incomplete { Exit::Other } else { Exit::Completed })
 }
 
-/// Prints the list, and the clusters' freezes. `missing` has a line for each update whose history is lost.
-async fn print_accounts(
+/// What the list shows about the clusters, besides their updates.
+struct Surroundings {
+    freezes: ActiveFreezes,
+    scheduled_events: Vec<Text>,
+}
+
+impl Surroundings {
+    async fn read(clusters: &[ClusterName], output: ListOutput, Client { log, clock, .. }: Client<'_>) -> Self {
+        let with_events = if output == ListOutput::Table { clusters } else { &[] };
+        let (freezes, scheduled_events) =
+            tokio::join!(ActiveFreezes::read(clusters, log, clock), scheduled_events(log, clock, with_events));
+        Self { freezes, scheduled_events }
+    }
+}
+
+/// Prints the list. `missing` has a line for each update whose history is lost.
+fn print_accounts(
     accounts: &[UpdateStatus],
     forecasts: &[Forecast],
     missing: Vec<Text>,
-    clusters: &[ClusterName],
+    Surroundings { freezes, scheduled_events }: Surroundings,
     output: ListOutput,
-    client @ Client { log, clock, .. }: Client<'_>,
+    client @ Client { clock, .. }: Client<'_>,
 ) -> Result<(), Failure> {
-    let freezes = ActiveFreezes::read(clusters, log, clock).await;
     let has_updates = !accounts.is_empty() || !missing.is_empty();
     if output == ListOutput::Json {
         client.note(missing);
@@ -178,9 +195,7 @@ async fn print_accounts(
     if !has_updates {
         client.note(Screen::of_lines(freezes.lines(clock)));
     }
-    if output == ListOutput::Table {
-        client.note(scheduled_events(log, clock, clusters).await);
-    }
+    client.note(scheduled_events);
     Ok(())
 }
 
@@ -207,63 +222,16 @@ struct UpdateList {
 impl UpdateList {
     /// Adds a cluster's updates, its bookings by start time, and then, newest first, the other unassigned requests, the
     /// request that supersedes the active update, and the admitted updates.
-    async fn add(
-        &mut self,
-        cluster: &ClusterName,
-        unassigned: &[Tracked],
-        limit: usize,
-        log: &dyn EventLog,
-        clock: &dyn Clock,
-    ) -> Result<(), Failure> {
-        let admissions_max = limit.saturating_add(DELETED_MAX);
-        let Admissions { active, ever, .. } = match read_recent_admissions(log, cluster, admissions_max).await {
-            Ok(events) => Admissions::fold(&events),
-            Err(error) => return self.skip(error, format!("the updates of {cluster}")),
-        };
-        let superseding = match active {
-            Some(active) => superseding_update(log, clock, active, cluster)
-                .await
-                .map_err(|e| Failure::from(e).during(format!("reading update {active}")))?,
-            None => None,
-        };
-
-        let is_unassigned = |request: &&Tracked| {
-            request.is_for(cluster) && superseding != Some(request.update) && !ever.contains(&request.update)
-        };
+    fn add(&mut self, cluster: &ClusterName, unassigned: &[Tracked], admitted: AdmittedUpdates, limit: usize) {
+        let is_unassigned = |request: &&Tracked| request.is_for(cluster) && !admitted.includes(request.update);
         let (booked, queued): (Vec<_>, Vec<_>) =
             unassigned.iter().rev().filter(is_unassigned).cloned().partition(|request| request.booking().is_some());
+        self.is_cut |= booked.len() + queued.len() > limit || admitted.list.is_cut;
+        self.is_incomplete |= admitted.list.is_incomplete;
+
         self.updates.extend(bookings_among(booked).into_iter().take(limit.saturating_sub(queued.len())));
         self.updates.extend(queued.into_iter().take(limit));
-        self.is_cut |= unassigned.iter().filter(is_unassigned).count() > limit || ever.len() >= admissions_max;
-
-        let admitted = ever.into_iter().rev().filter(|update| superseding != Some(*update));
-        let mut candidates = Vec::from_iter(superseding.into_iter().chain(admitted)).into_iter();
-        let mut wanted = limit;
-        while wanted > 0 {
-            let mut reads = read_many(log, clock, candidates.by_ref().take(wanted).collect());
-            wanted = 0;
-            while let Some((update, read)) = reads.next().await {
-                match read {
-                    Ok(tracked) if !tracked.is_empty() => self.updates.push(tracked),
-                    // It was released and then deleted, so the next candidate takes its place.
-                    Ok(_) if active != Some(update) => wanted += 1,
-                    Ok(_) => {
-                        self.is_incomplete = true;
-                        note(&format!(
-                            "update {update} blocks {cluster}, and its stream was deleted; confirm that all instances \
-                             are running, then append UpdateReleased with {{\"update\": \"{update}\"}} to {}",
-                            cluster.admission_stream()
-                        ));
-                    }
-                    Err(error) => {
-                        let is_active = if active == Some(update) { " (active)" } else { "" };
-                        self.skip(error, format!("update {update} of {cluster}{is_active}"))?;
-                    }
-                }
-            }
-        }
-        self.is_cut |= candidates.next().is_some();
-        Ok(())
+        self.updates.extend(admitted.list.updates);
     }
 
     fn skip(&mut self, error: ReadError, what: String) -> Result<(), Failure> {

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use futures::future::join;
 
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::attention::{self, Unsettled};
@@ -32,6 +31,7 @@ use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
 use crate::ports::ReadError;
+use crate::store::tracked::Tracked;
 use crate::update::History;
 use crate::views::article::status_document;
 use crate::views::notice::Notice;
@@ -115,8 +115,13 @@ pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, F
     }
 
     let clients = if args.output == StatusOutput::Article { None } else { client.clients };
-    let sources =
-        Sources { client: Client { clients, ..client }, output: args.output, has_an_update: AtomicBool::default() };
+    let shows_attention = id.is_none() && args.output != StatusOutput::Article;
+    let sources = Sources {
+        client: Client { clients, ..client },
+        output: args.output,
+        shows_attention,
+        has_an_update: AtomicBool::default(),
+    };
 
     let named = cluster_or_only(args.cluster.as_deref(), config);
     let (named, selection) = match id {
@@ -128,23 +133,13 @@ pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, F
     };
 
     let mut queued = Vec::new();
-    let unsettled = async {
-        match &selection {
-            Selection::DefaultOf(cluster) if args.output != StatusOutput::Article => {
-                Box::pin(Unsettled::read(cluster, log, clock)).await.map(Some)
-            }
-            Selection::DefaultOf(_) | Selection::Id(_) => Ok(None),
-        }
-    };
-    let (read, unsettled) = tokio::select! {
-        both = join(sources.read(&selection, &mut queued), unsettled) => both,
+    let read = tokio::select! {
+        read = sources.read(&selection, &mut queued) => read,
         never = sources.show_in_advance(named.as_ref()) => match never {},
     };
-    let Shown { mut observed, poll, freezes, scheduled } = match read {
+    let Shown { mut observed, poll, freezes, scheduled, unsettled } = match read {
         Ok(Found::Update(shown)) => *shown,
-        Ok(Found::Nothing(cluster)) => {
-            return sources.show_without_update(cluster, &queued, or_note(unsettled).unwrap_or_default()).await;
-        }
+        Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster, &queued).await,
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
             let shows_cluster = id.is_none() || failure.exit() == Exit::Unreachable;
@@ -169,9 +164,7 @@ pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, F
         StatusOutput::Json | StatusOutput::Article => reader.status(tracked, poll.as_ref(), clock),
     };
     account.status.add(queued);
-    if observed.is_led()
-        && let Some(unsettled) = or_note(unsettled)
-    {
+    if let Some(unsettled) = or_note(unsettled) {
         let only_awaits_approval = account.only_awaits_approval();
         attention::add(&mut account.status, only_awaits_approval, &unsettled.with([&observed.tracked]));
     }
@@ -202,8 +195,8 @@ pub async fn execute(mut args: StatusArgs, client: Client<'_>) -> Result<Exit, F
     Ok(if args.exit_code { Exit::of(observed.tracked.state()).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
 
-fn or_note(unsettled: Result<Option<Unsettled>, ReadError>) -> Option<Unsettled> {
-    unsettled.inspect_err(|error| note(&format!("cannot check whether an earlier update needs you: {error}"))).ok()?
+fn or_note(unsettled: Option<Result<Unsettled, ReadError>>) -> Option<Unsettled> {
+    unsettled?.inspect_err(|error| note(&format!("cannot check whether an earlier update needs you: {error}"))).ok()
 }
 
 /// Which update to show.
@@ -224,11 +217,14 @@ struct Shown {
     poll: Option<ClusterPoll>,
     freezes: ActiveFreezes,
     scheduled: Vec<Text>,
+    unsettled: Option<Result<Unsettled, ReadError>>,
 }
 
 struct Sources<'a> {
     client: Client<'a>,
     output: StatusOutput,
+    /// Whether the status also says which of the cluster's other updates need an operator.
+    shows_attention: bool,
     /// Whether the event store has returned an update.
     has_an_update: AtomicBool,
 }
@@ -297,26 +293,30 @@ impl Sources<'_> {
         let events_cluster = if output == StatusOutput::Table { cluster } else { None };
         let poll =
             async { self.client.poll(observed.tracked.cluster()?, observed.reader.members(&observed.tracked)).await };
-        let (poll, freezes, scheduled) = tokio::join!(
+        let (poll, freezes, scheduled, unsettled) = tokio::join!(
             poll,
             ActiveFreezes::read(freeze_cluster, log, clock),
-            scheduled_events(log, clock, events_cluster)
+            scheduled_events(log, clock, events_cluster),
+            async { self.unsettled(cluster?, Some(&observed.tracked)).await }
         );
-        Ok(Box::new(Shown { observed, poll, freezes, scheduled }))
+        Ok(Box::new(Shown { observed, poll, freezes, scheduled, unsettled }))
+    }
+
+    async fn unsettled(&self, cluster: &ClusterName, shown: Option<&Tracked>) -> Option<Result<Unsettled, ReadError>> {
+        if !self.shows_attention {
+            return None;
+        }
+        Some(Box::pin(Unsettled::read(cluster, shown, self.client.log, self.client.clock)).await)
     }
 
     /// Having no update is an error only for a cluster that cannot be shown, whose name may be wrong.
-    async fn show_without_update(
-        &self,
-        cluster: &ClusterName,
-        bookings: &[Notice],
-        unsettled: Unsettled,
-    ) -> Result<Exit, Failure> {
+    async fn show_without_update(&self, cluster: &ClusterName, bookings: &[Notice]) -> Result<Exit, Failure> {
         let client @ Client { config, log, clock, .. } = self.client;
         client.note(Screen::of_lines(ActiveFreezes::read([cluster], log, clock).await.lines(clock)));
         if let Some(message) = unknown_cluster(log, clock, config, cluster).await? {
             return Err(Failure::new(Exit::Other, message));
         }
+        let unsettled = or_note(self.unsettled(cluster, None).await).unwrap_or_default();
         let is_polled = self.show_cluster(Some(cluster), true, &unsettled).await?;
         if self.output == StatusOutput::Table {
             client.note(scheduled_events(log, clock, [cluster]).await);

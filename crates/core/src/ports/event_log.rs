@@ -193,6 +193,9 @@ pub trait EventLog: Send + Sync {
     /// Reads the last event of a stream.
     async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError>;
 
+    /// Reads the last `max` events of a stream, oldest first.
+    async fn read_latest(&self, stream: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError>;
+
     /// The position of the last event in the global log, or `None` if it is empty.
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError>;
 

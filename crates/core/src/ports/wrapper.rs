@@ -158,6 +158,7 @@ wrapper! {
         = Append(&s.0);
     async fn read(s: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> = Read(&s.0);
     async fn read_last(s: &StreamName) -> Result<Option<StoredEvent>, ReadError> = Read(&s.0);
+    async fn read_latest(s: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError> = Read(&s.0);
     async fn end_of_log() -> Result<Option<Position>, ReadError> = Read("$all");
     async fn read_back(prefixes: &[&str], max: usize, limit: usize) -> Result<(Vec<StoredEvent>, usize), ReadError>
         = Read("$all");

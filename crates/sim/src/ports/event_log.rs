@@ -358,6 +358,12 @@ impl EventLog for SimPorts {
         Ok(self.read_page(stream, StreamStart::End, Direction::Backwards, 1).await?.pop())
     }
 
+    async fn read_latest(&self, stream: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        let mut events = self.read_page(stream, StreamStart::End, Direction::Backwards, max).await?;
+        events.reverse();
+        Ok(events)
+    }
+
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
         let last = self.read_all_back(1).await?.pop();
         Ok(last.map(|r| Position { commit: r.position, prepare: r.position }))

@@ -492,17 +492,17 @@ impl Observations {
         {
             survey.inspection.backups = Some(query_backups(&*handle.fleet, &survey).await);
         }
-        let mut details = match request {
-            Some(request) => {
-                let with_resolved_spec = SurveyRequest { spec: spec.spec(), ..request };
-                survey_details(handle, with_resolved_spec, clock.wall(), &mut survey).await
-            }
-            None => None,
-        };
 
         self.observe_surveyed_members(&survey, clock, handle);
-        if request.is_some_and(|request| !request.spec.operation.leaves_the_node_serving()) {
-            self.read_licenses(&survey, &**clock, handle).await;
+        let mut details = None;
+        if let Some(request) = request {
+            let licensed =
+                if request.spec.operation.leaves_the_node_serving() { BTreeMap::new() } else { survey.members.clone() };
+            let with_resolved_spec = SurveyRequest { spec: spec.spec(), ..request };
+            (details, ()) = tokio::join!(
+                Box::pin(survey_details(handle, with_resolved_spec, clock.wall(), &mut survey)),
+                self.read_licenses(&licensed, &**clock, handle)
+            );
         }
 
         // An incomplete survey is also assessed, and must not refuse a request for a node that is known to be absent.
@@ -533,8 +533,13 @@ impl Observations {
         self.start_observers(nodes, instances, clock, handle);
     }
 
-    async fn read_licenses(&mut self, survey: &Survey, clock: &dyn Clock, handle: &ClusterHandle) {
-        let licenses = read_each(&survey.members, |(_, member)| async move {
+    async fn read_licenses(
+        &mut self,
+        members: &BTreeMap<NodeName, SurveyedMember>,
+        clock: &dyn Clock,
+        handle: &ClusterHandle,
+    ) {
+        let licenses = read_each(members, |(_, member)| async move {
             let state = member.instance.state;
             if state.is_off() {
                 return Err(format!("the instance is {state}"));

@@ -133,6 +133,11 @@ impl LogWrapper for StaleReads {
         Ok(if self.is_stale(stream) { Vec::new() } else { events })
     }
 
+    async fn read_latest(&self, stream: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        let events = self.log.read_latest(stream, max).await?;
+        Ok(if self.is_stale(stream) { Vec::new() } else { events })
+    }
+
     async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
         let last = self.log.read_last(stream).await?;
         Ok(if self.is_stale(stream) { None } else { last })

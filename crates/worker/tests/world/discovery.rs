@@ -141,6 +141,11 @@ impl LogWrapper for FormerLeader {
         events.retain(|event| *stream == index::stream() || self.has(event.position));
         Ok(events)
     }
+
+    async fn read_latest(&self, stream: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        let events = LogWrapper::read(self, stream, Revision(0), 1000).await?;
+        Ok(events[events.len().saturating_sub(max)..].to_vec())
+    }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

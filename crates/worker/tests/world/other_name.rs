@@ -170,5 +170,5 @@ async fn an_old_name_of_a_restricted_store_is_found_without_reading_the_whole_in
     let reads = Arc::new(Reads::default());
     assert_eq!(refusals(&tapped(&rig, reads.clone())).await[0].code, "otherName");
     let streams = reads.streams.lock().unwrap();
-    assert_eq!(streams.iter().filter(|read| *read == index::stream().as_str()).count(), 3, "{streams:?}");
+    assert_eq!(streams.iter().filter(|read| *read == index::stream().as_str()).count(), 2, "{streams:?}");
 }

@@ -30,17 +30,22 @@ pub(super) struct CheckedCluster {
 pub(super) async fn check(name: &ClusterName, config: &Config, clock: &dyn Clock) -> CheckedCluster {
     let mut findings = Findings::of(Subject::Cluster(name.clone()));
     let cluster = &config.clusters[name];
-    let database = check_database(cluster, clock.wall(), &mut findings).await;
+    let mut in_aws = findings.branch();
+    let connect_to_aws = async {
+        let fleet = ec2::connect(cluster, &mut in_aws).await?;
+        Some((ec2::check_credentials(&fleet, &mut in_aws).await, fleet))
+    };
+    let (database, aws) = tokio::join!(check_database(cluster, clock.wall(), &mut findings), Box::pin(connect_to_aws));
     let (nodes, admin) = database.ok().unzip();
+    findings.extend(in_aws);
 
-    let fleet = ec2::connect(cluster, &mut findings).await;
-    let survey = match fleet.clone() {
-        Some(fleet) => ec2::check(name, config, fleet, nodes, &mut findings).await,
-        None => None,
+    let survey = match &aws {
+        Some((Ok(()), fleet)) => ec2::check(name, config, fleet.clone(), nodes, &mut findings).await,
+        Some((Err(Reported), _)) | None => None,
     };
 
     let now = clock.wall();
-    let aws_time = fleet.and_then(|fleet| fleet.aws_time());
+    let aws_time = aws.and_then(|(_, fleet)| fleet.aws_time());
     let node_time = admin.and_then(|admin| admin.node_time());
     match ClockOffset::of(now, aws_time, node_time) {
         Some(offset) if offset.is_excessive() => {
@@ -136,10 +141,11 @@ async fn read_members(admin: &HttpAdmin, cluster: &Cluster) -> Result<Members, N
     let attempts = cluster.seeds.iter().map(|seed| Box::pin(async move { admin.gossip(seed).await.map(|_| seed) }));
     // The configuration has at least one seed.
     let (seed, _) = select_ok(attempts).await?;
-    let mut members = Members::read(admin, seed).await?;
+    let (members, cluster_size) = tokio::join!(Members::read(admin, seed), admin.cluster_size(seed));
+    let mut members = members?;
 
     // A failure of this request is reported by the checks of the user and the instances.
-    let reported_voters = admin.cluster_size(seed).await.ok().flatten();
+    let reported_voters = cluster_size.ok().flatten();
     if let Some(voters) = reported_voters.or(cluster.voters) {
         members.leave_out_replaced_voters(voters);
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::Nodes;
 use super::findings::{Findings, list};
+use super::machine::Reported;
 use super::zones::shared_zone;
 use crate::cli::wire::{fleet, handle, load_credentials, neighbours};
 use crate::config::{Cluster, Config};
@@ -45,8 +46,24 @@ pub(super) async fn connect(cluster: &Cluster, findings: &mut Findings) -> Optio
     None
 }
 
-/// Runs the checks. `nodes` is `None` if the members cannot be listed. In that case only the credentials are checked.
-/// Returns the survey, if it has found an instance.
+pub(super) async fn check_credentials(fleet: &Ec2Fleet, findings: &mut Findings) -> Result<(), Reported> {
+    load_credentials(fleet).await;
+    if let Err(error) = fleet.check_credentials().await {
+        let fix = match error.class {
+            _ if error.code == UNTRUSTED_CERTIFICATE => "trust that CA as described".into(),
+            CallClass::Denied => account_remedy(&error.code).map_or_else(apply_policy, Text::from),
+            CallClass::Unauthenticated => "log in to AWS, or set `aws.profile` or the AWS_* variables".into(),
+            _ => "check `aws.region` and this machine's route to AWS".into(),
+        };
+        findings.fail("aws", error, fix);
+        return Err(Reported);
+    }
+    findings.ok("aws", format!("the credentials can describe instances in {}", fleet.region().unwrap_or_default()));
+    Ok(())
+}
+
+/// Runs the other checks. `nodes` is `None` if the members cannot be listed. Returns the survey, if it has found an
+/// instance.
 pub(super) async fn check(
     name: &ClusterName,
     config: &Config,
@@ -56,19 +73,6 @@ pub(super) async fn check(
 ) -> Option<Survey> {
     let cluster = &config.clusters[name];
     let region = fleet.region().unwrap_or_default().to_owned();
-    load_credentials(&fleet).await;
-    if let Err(error) = fleet.check_credentials().await {
-        let fix = match error.class {
-            _ if error.code == UNTRUSTED_CERTIFICATE => "trust that CA as described".into(),
-            CallClass::Denied => account_remedy(&error.code).map_or_else(apply_policy, Text::from),
-            CallClass::Unauthenticated => "log in to AWS, or set `aws.profile` or the AWS_* variables".into(),
-            _ => "check `aws.region` and this machine's route to AWS".into(),
-        };
-        findings.fail("aws", error, fix);
-        return None;
-    }
-    findings.ok("aws", format!("the credentials can describe instances in {region}"));
-
     let handle = handle(cluster, fleet);
     let without_instance = match &handle {
         Ok(handle) => note_instance_states(handle, &region, findings).await,
@@ -109,8 +113,12 @@ pub(super) async fn check(
 
     check_zones(&voters, &survey, findings);
     check_groups(&instances, cluster.group_access, findings);
-    check_infrastructure_code(&*handle.fleet, &instances, findings).await;
-    check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
+    let mut permissions = findings.branch();
+    tokio::join!(
+        check_infrastructure_code(&*handle.fleet, &instances, findings),
+        check_permissions(&*handle.fleet, &instances, cluster.fence, &mut permissions)
+    );
+    findings.extend(permissions);
     Some(survey)
 }
 
@@ -227,11 +235,11 @@ async fn check_permissions(fleet: &dyn Fleet, instances: &[&Instance], fence: bo
     // `inspect` tests a type change only if it is given several types for an instance. There is no target type here, so
     // pass the current type twice.
     let resize = |instance: &&Instance| (instance.id.clone(), vec![instance.instance_type.clone(); 2]);
-    let inspection = fleet.inspect(&instances.iter().map(resize).collect::<BTreeMap<_, _>>()).await;
+    let resizes = instances.iter().map(resize).collect();
+    let describe_type = async { fleet.type_info(&instances.first()?.instance_type).await.err() };
+    let (inspection, type_error) = tokio::join!(fleet.inspect(&resizes), describe_type);
 
-    if let Some(instance) = instances.first()
-        && let Err(error) = fleet.type_info(&instance.instance_type).await
-    {
+    if let Some(error) = type_error {
         findings.fail("iam", Unanswered::from(error).why, apply_policy());
     }
     report_inspection(&inspection, fence, findings);

@@ -84,6 +84,23 @@ impl Findings {
         Self { subject, all: Vec::new(), causes: Vec::new() }
     }
 
+    /// An empty list with the same subject, for a check that runs beside others.
+    pub fn branch(&self) -> Self {
+        Self::of(self.subject.clone())
+    }
+
+    /// Runs `later` at the same time as `first`, and drops it with its findings if `first` fails.
+    pub async fn overlap<T, U, E>(
+        &mut self,
+        first: impl AsyncFnOnce(&mut Self) -> Result<T, E>,
+        later: impl AsyncFnOnce(&mut Self) -> U,
+    ) -> Result<U, E> {
+        let mut of_later = self.branch();
+        let (_, result) = tokio::try_join!(first(self), async { Ok(later(&mut of_later).await) })?;
+        self.extend(of_later);
+        Ok(result)
+    }
+
     pub fn ok(&mut self, check: &'static str, detail: impl Display) {
         self.push(FindingStatus::Ok, check, detail, None);
     }

@@ -107,19 +107,22 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock, o
 /// Runs the checks that need more than the configuration file.
 async fn check_environment(config: &Config, clock: &dyn Clock) -> Findings {
     let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, config, clock));
-    let (store, clusters) =
+    let ((store, names), clusters) =
         tokio::join!(store::check(config, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
 
     let mut findings = machine::check(config);
-    let is_store_usable = config.store.is_some() && store.count(FindingStatus::Failed) == 0;
+    let is_store_usable = store.count(FindingStatus::Failed) == 0;
     findings.extend(store);
     let mut surveys = Vec::new();
     for (name, cluster) in config.clusters.keys().zip(clusters) {
         findings.extend(cluster.findings);
         surveys.extend(cluster.survey.map(|survey| (name, survey)));
     }
-    if is_store_usable && !surveys.is_empty() {
-        findings.extend(names::check(&surveys, config, clock).await);
+    if is_store_usable
+        && !surveys.is_empty()
+        && let Some(names) = names
+    {
+        findings.extend(names::check(&surveys, names));
     }
 
     findings.explain_causes();

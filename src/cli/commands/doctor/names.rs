@@ -1,22 +1,18 @@
 //! Checks that no cluster has been updated under another name since its own latest plan.
 
 use super::findings::Findings;
+use super::store::Names;
 use super::subject::Subject;
-use crate::app::failure::Failure;
-use crate::cli::wire;
-use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::lifecycle::observed::Survey;
-use crate::plan::{PlannedName, other_names};
-use crate::ports::Clock;
-use crate::store::names::planned_names;
+use crate::plan::other_names;
 use crate::views::plain;
 
 const CHECK: &str = "name";
 
-pub(super) async fn check(surveys: &[(&ClusterName, Survey)], config: &Config, clock: &dyn Clock) -> Findings {
+pub(super) fn check(surveys: &[(&ClusterName, Survey)], names: Names) -> Findings {
     let mut findings = Findings::of(Subject::Store);
-    let names = match read(config, clock).await {
+    let names = match names {
         Ok(names) => names,
         Err(failure) => {
             findings.warn(
@@ -36,9 +32,4 @@ pub(super) async fn check(surveys: &[(&ClusterName, Survey)], config: &Config, c
         findings.extend(of_cluster);
     }
     findings
-}
-
-async fn read(config: &Config, clock: &dyn Clock) -> Result<Vec<PlannedName>, Failure> {
-    let log = wire::store(config, "esdb-rollout doctor")?;
-    Ok(planned_names(&log, clock, &Vec::from_iter(config.clusters.keys().cloned())).await?)
 }

@@ -15,22 +15,27 @@ use crate::cli::wire::Adapters;
 use crate::codec::free_text;
 use crate::config::Config;
 use crate::esdb::{ConnectionString, EventStoreLog};
+use crate::plan::PlannedName;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::store::checkpoint::is_initialised;
 use crate::store::heartbeats::standing_workers;
+use crate::store::names::planned_names;
 use crate::views::{Suggestion, plain};
 
 /// The check whose note precedes the first event.
 pub(super) const FIRST_WRITE: &str = "first write";
 
-/// Runs the checks in order, and stops at a failure that makes the later ones impossible.
-pub(super) async fn check(config: &Config, clock: &dyn Clock) -> Findings {
+/// The cluster names that the event store knows.
+pub(super) type Names = Result<Vec<PlannedName>, ReadError>;
+
+/// Reports the checks in order, up to a failure that makes the later ones impossible.
+pub(super) async fn check(config: &Config, clock: &dyn Clock) -> (Findings, Option<Names>) {
     let mut findings = Findings::of(Subject::Store);
-    let (Ok(()) | Err(Reported)) = run_checks(config, clock, &mut findings).await;
-    findings
+    let names = Box::pin(check_connection(config, clock, &mut findings)).await.ok();
+    (findings, names)
 }
 
-async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings) -> Result<(), Reported> {
+async fn check_connection(config: &Config, clock: &dyn Clock, findings: &mut Findings) -> Result<Names, Reported> {
     // If the connection string is missing or invalid, the configuration checks have already reported it.
     let store = config.store.as_ref().ok_or(Reported)?;
     let connection = ConnectionString::parse(&store.connection).map_err(|_| Reported)?;
@@ -42,28 +47,52 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
         cluster_dns: None,
         remedies: STORE_REMEDIES,
     };
-    check_nodes(connection.hosts(), &tls, clock.wall(), findings).await?;
+    let of_hosts = async |findings: &mut Findings| check_nodes(connection.hosts(), &tls, clock.wall(), findings).await;
+    let of_client = async |findings: &mut Findings| {
+        let credentials = credentials?;
+        let user = credentials.as_ref().or(connection.credentials()).map(|credentials| credentials.user.as_str());
+        Box::pin(check_client(config, user, clock, findings)).await
+    };
+    findings.overlap(of_hosts, of_client).await?
+}
 
-    let credentials = credentials?;
-    let user = credentials.as_ref().or(connection.credentials()).map(|credentials| credentials.user.as_str());
+async fn check_client(
+    config: &Config,
+    user: Option<&str>,
+    clock: &dyn Clock,
+    findings: &mut Findings,
+) -> Result<Names, Reported> {
     let mut invalid = |error| {
         findings.fail("connection", error, "correct the [store] section");
         Reported
     };
     let log = wire::store(config, "esdb-rollout doctor").map_err(&mut invalid)?;
     let store_config = wire::store_config(config, "").map_err(invalid)?;
-    check_store_voters(&store_config, findings).await?;
 
+    let of_voters = async |findings: &mut Findings| check_store_voters(&store_config, findings).await;
+    let of_streams = async |findings: &mut Findings| Box::pin(check_streams(config, user, &log, clock, findings)).await;
+    findings.overlap(of_voters, of_streams).await?
+}
+
+async fn check_streams(
+    config: &Config,
+    user: Option<&str>,
+    log: &EventStoreLog,
+    clock: &dyn Clock,
+    findings: &mut Findings,
+) -> Result<Names, Reported> {
     // The checks below report a failed read.
-    if let Ok(Some(write)) = to_store(&log, &candidates(config, &Adapters)).await {
+    let clusters = candidates(config, &Adapters);
+    let (first_write, is_initialised) = tokio::join!(to_store(log, &clusters), is_initialised(log));
+    if let Ok(Some(write)) = first_write {
         findings.note(FIRST_WRITE, write.notice());
     }
-    note_shared_store(config, &log, findings).await;
+    note_shared_store(config, log, findings).await;
 
-    let is_initialised = match is_initialised(&log).await {
+    let is_initialised = match is_initialised {
         Ok(is_initialised) => is_initialised,
         Err(ReadError::Denied { .. }) => {
-            check_permissions(config, user, &log, findings).await;
+            check_permissions(config, user, log, findings).await;
             findings.warn("initialisation", "not checked: the checkpoint is unreadable", "fix the permissions first");
             return Err(Reported);
         }
@@ -72,8 +101,17 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
             return Err(Reported);
         }
     };
-    check_permissions(config, user, &log, findings).await;
-    write_access::check(config, user, &log, findings).await;
+
+    let [mut access, mut workers, mut requests] = std::array::from_fn(|_| findings.branch());
+    let configured = Vec::from_iter(config.clusters.keys().cloned());
+    let (names, ..) = tokio::join!(
+        planned_names(log, clock, &configured),
+        check_permissions(config, user, log, findings),
+        write_access::check(config, user, log, &mut access),
+        list_workers(log, clock, &mut workers),
+        list_requests(config, log, clock, &mut requests),
+    );
+    findings.extend(access);
     if is_initialised {
         findings.ok("initialisation", "the event store is initialised");
     } else if !config.standing_worker {
@@ -85,10 +123,14 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
     } else {
         findings.fail("initialisation", "the event store is not initialised", Suggestion::Bare("init"));
     }
+    findings.extend(workers);
+    findings.extend(requests);
+    Ok(names)
+}
 
-    list_workers(&log, clock, findings).await;
+async fn list_requests(config: &Config, log: &EventStoreLog, clock: &dyn Clock, findings: &mut Findings) {
     for cluster in config.clusters.keys() {
-        let notices = queued_requests(&log, clock, cluster, None, note).await;
+        let notices = queued_requests(log, clock, cluster, None, note).await;
         for notice in notices.into_iter().filter(|notice| notice.severity != crate::views::notice::Severity::Info) {
             findings.warn(
                 "queued request",
@@ -97,7 +139,6 @@ async fn run_checks(config: &Config, clock: &dyn Clock, findings: &mut Findings)
             );
         }
     }
-    Ok(())
 }
 
 /// Lists the standing workers with their versions and commits.
@@ -125,7 +166,7 @@ async fn note_shared_store(config: &Config, log: &EventStoreLog, findings: &mut 
         let detail = format!(
             "the event store is cluster {cluster}, so the updates of the other clusters depend on it. A freeze or an \
              update in another event store, such as a cluster's own, does not apply here \
-             (docs/how-to/several-clusters.md)"
+             (docs/how-to/separate-event-store.md)"
         );
         findings.note("shared store", detail);
     }

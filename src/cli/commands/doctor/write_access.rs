@@ -32,9 +32,11 @@ async fn check_clusters(
     let mut restricted = Config { clusters: Default::default(), ..config.clone() };
     let mut recorded = None;
     let mut is_refused = false;
-    let terms = join_all(config.clusters.keys().map(|cluster| store_terms(config, Some(&Adapters), cluster))).await;
-    for ((cluster, settings), terms) in config.clusters.iter().zip(terms) {
-        let protection = Protection::read(log, cluster).await?;
+    let read =
+        async |cluster| (Protection::read(log, cluster).await, store_terms(config, Some(&Adapters), cluster).await);
+    let (reads, supports_policies) = tokio::join!(join_all(config.clusters.keys().map(read)), log.supports_policies());
+    for ((cluster, settings), (protection, terms)) in config.clusters.iter().zip(reads) {
+        let protection = protection?;
         if let Some(reason) = protection.refusal(cluster, terms) {
             is_refused = true;
             findings.fail(CHECK, reason.found, Text::stored(&reason.remedy));
@@ -59,7 +61,7 @@ async fn check_clusters(
     }
 
     if let Some(method) = recorded {
-        let verdict = verify(log, &restricted, method, log.supports_policies().await).await?;
+        let verdict = verify(log, &restricted, method, supports_policies).await?;
         report(verdict, method, &init_command(user.unwrap_or("USER"), config), findings);
     } else if !is_refused && !log.has_users().await {
         findings.ok(CHECK, "no users: whoever can reach the event store can control updates");

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use csv::{QuoteStyle, WriterBuilder};
 use jiff::Timestamp;
 
-use super::{ListArgs, ListOutput, UpdateList, print_accounts};
+use super::{ListArgs, ListOutput, Surroundings, UpdateList, print_accounts};
 use crate::app::audit_trail::AuditedUpdate;
 use crate::app::failure::Failure;
 use crate::cli::client::Client;
@@ -52,8 +52,9 @@ pub(super) async fn execute(
             None => listed.updates.push(update.tracked),
         }
     }
-    let accounts = listed.accounts(client, args.output).await;
-    print_accounts(&accounts, &[], missing, clusters, args.output, client).await?;
+    let (accounts, surroundings) =
+        tokio::join!(listed.accounts(client, args.output), Surroundings::read(clusters, args.output, client));
+    print_accounts(&accounts, &[], missing, surroundings, args.output, client)?;
     period::conclude(&trails, client)
 }
 

@@ -125,7 +125,7 @@ async fn read<'a>(
             let (freeze, update, unsettled) = tokio::join!(
                 frozen(log, name, clock.wall()),
                 update(name, unassigned, client),
-                Box::pin(Unsettled::read(name, log, clock))
+                Box::pin(Unsettled::read(name, None, log, clock))
             );
             (freeze.map_err(|error| error.to_string()), update.map_err(|failure| failure.to_string()), unsettled)
         }

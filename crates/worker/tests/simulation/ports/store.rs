@@ -27,6 +27,25 @@ const DENIED_AFTER: Duration = Duration::from_millis(700);
 const APPENDS_LATE: Duration = Duration::from_secs(12);
 
 impl FaultyPorts {
+    /// Delivers the events as this process sees them, which an injected bug may alter.
+    async fn deliver_events(
+        &self,
+        mut answer: Result<Vec<StoredEvent>, ReadError>,
+    ) -> Result<Vec<StoredEvent>, ReadError> {
+        answer.iter_mut().flatten().for_each(crate::bookings::age);
+        if let (Some(bug), Ok(events)) = (self.shared.bug, &mut answer) {
+            let own_ids = self.own_ids.lock().unwrap();
+            for event in events {
+                event.id = own_ids.get(&event.id).copied().unwrap_or(event.id);
+                bug.reads(event);
+                if self.process.is_session {
+                    bug.session_reads(event);
+                }
+            }
+        }
+        self.deliver(answer).await
+    }
+
     /// The update whose stream this is.
     fn update_of(stream: &StreamName) -> Option<uuid::Uuid> {
         stream.as_str().strip_prefix("clusterUpdate-").and_then(|id| id.parse().ok())
@@ -276,7 +295,7 @@ impl wrapper::LogWrapper for FaultyPorts {
             return self.deliver(Err(error)).await;
         }
 
-        let mut answer = self.log.read(stream, from, max).await;
+        let answer = self.log.read(stream, from, max).await;
 
         // Only the driver's reads count, and those are incremental. A read from revision 0 comes from the handling of a
         // command.
@@ -284,18 +303,17 @@ impl wrapper::LogWrapper for FaultyPorts {
             self.report_contact(stream);
         }
 
-        answer.iter_mut().flatten().for_each(crate::bookings::age);
-        if let (Some(bug), Ok(events)) = (self.shared.bug, &mut answer) {
-            let own_ids = self.own_ids.lock().unwrap();
-            for event in events {
-                event.id = own_ids.get(&event.id).copied().unwrap_or(event.id);
-                bug.reads(event);
-                if self.process.is_session {
-                    bug.session_reads(event);
-                }
-            }
+        self.deliver_events(answer).await
+    }
+
+    async fn read_latest(&self, stream: &StreamName, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        if let Some(error) = self.read_fault(stream.as_str()).await {
+            return self.deliver(Err(error)).await;
         }
-        self.deliver(answer).await
+
+        let answer = self.log.read_latest(stream, max).await;
+        self.report_served(StoreRequest::Read, answer.is_ok());
+        self.deliver_events(answer).await
     }
 
     async fn read_last(&self, stream: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
