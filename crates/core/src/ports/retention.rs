@@ -5,14 +5,17 @@ use serde_json::Value;
 use super::AppendError;
 use crate::domain::ids::{ADMISSION_PREFIX, Revision, StreamName};
 
+/// The `$tb` of a soft-deleted stream. That accepts a first append, so a conflict means that another writer has made one.
+const SOFT_DELETED: u64 = i64::MAX as u64;
+
 /// Whether a stream that reads as empty counts as absent, because its `metadata` hides its `last` event: it was
-/// truncated, as after a soft delete, or may have expired. Otherwise that event is another writer's, and is not
+/// truncated, or may have expired. Otherwise that event is another writer's, and is not
 /// committed yet.
 ///
 /// # Errors
 /// Refuses an admission stream, whose hidden event may have admitted an update that is still running.
 pub fn counts_as_absent(stream: &StreamName, metadata: &Value, last: Revision) -> Result<bool, AppendError> {
-    let key = if metadata["$tb"].as_u64().is_some_and(|first| first > last.0) {
+    let key = if metadata["$tb"].as_u64().is_some_and(|first| first > last.0 && first != SOFT_DELETED) {
         "$tb"
     } else if metadata["$maxAge"].as_u64().is_some_and(|seconds| seconds > 0) {
         "$maxAge"
@@ -35,5 +38,8 @@ mod tests {
         let metadata = serde_json::json!({ "$tb": 5, "$maxCount": 1 });
         assert_eq!(counts_as_absent(&"s".into(), &metadata, Revision(4)), Ok(true));
         assert_eq!(counts_as_absent(&"s".into(), &metadata, Revision(5)), Ok(false));
+
+        let deleted = serde_json::json!({ "$tb": i64::MAX });
+        assert_eq!(counts_as_absent(&"updatedCluster-prod".into(), &deleted, Revision(5)), Ok(false));
     }
 }
