@@ -1,4 +1,4 @@
-# Three KurrentDB nodes, a read-only replica, a mock EC2 (moto) and a worker. See docs/how-to/compose.md.
+# Three KurrentDB nodes, a read-only replica, a mock EC2 (moto) and a worker. See compose/README.md.
 #
 # For evaluation only: there is no TLS or authentication. Ports are published only on the loopback interface.
 name: esdb-rollout

@@ -367,9 +367,7 @@ fn the_list_and_the_history() {
 #[test]
 fn the_manual_shows_these_snapshots() {
     for (name, page) in [
-        ("completed", "docs/how-to/find-out-what-happened.md"),
         ("interrupted", "docs/how-to/pause.md"),
-        ("killed", "docs/how-to/pause.md"),
         ("sold_out", "docs/how-to/sold-out-types.md"),
         ("voter_down", "docs/troubleshooting.md"),
         ("history", "docs/how-it-works.md"),

@@ -285,7 +285,7 @@ fn a_queued_update_names_the_update_ahead_and_does_not_blame_a_live_worker() {
 
 #[test]
 fn setup_and_doctor_explain_that_a_freeze_stays_in_its_event_store() {
-    const GUIDE: &str = "docs/how-to/several-clusters.md";
+    const GUIDE: &str = "docs/how-to/separate-event-store.md";
     let prod = Fixture::with_cluster(support::config(VERSION));
     assert!(!prod.output_of(&["doctor"]).contains(GUIDE));
 

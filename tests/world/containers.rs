@@ -2,7 +2,7 @@
 
 const COMPOSE: &str = include_str!("../../docker-compose.yml");
 const DOCKERFILE: &str = include_str!("../../Dockerfile");
-const PAGE: &str = include_str!("../../docs/how-to/compose.md");
+const PAGE: &str = include_str!("../../compose/README.md");
 const SMOKE_TEST: &str = include_str!("../../compose/smoke-test.sh");
 
 /// A service's settings, without comments.

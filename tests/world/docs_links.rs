@@ -11,7 +11,7 @@ use tempfile::TempDir;
 /// The pages for users. Those for contributors link to sources, which are not packaged.
 const MANUAL: &[&str] = &["README.md", "SECURITY.md", "docs"];
 
-fn repository() -> &'static Path {
+pub(crate) fn repository() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
@@ -70,7 +70,7 @@ fn files(root: &Path, paths: &[&str]) -> Vec<PathBuf> {
 }
 
 /// The Markdown files at these paths of `root` and below them.
-fn pages(root: &Path, paths: &[&str]) -> Vec<PathBuf> {
+pub(crate) fn pages(root: &Path, paths: &[&str]) -> Vec<PathBuf> {
     files(root, paths).into_iter().filter(|path| path.extension().is_some_and(|e| e == "md")).collect()
 }
 
@@ -98,7 +98,7 @@ fn assert_links_resolve(root: &Path, paths: &[&str]) {
 
 #[test]
 fn every_link_resolves_in_the_repository() {
-    let for_contributors = ["ARCHITECTURE.md", "CONTRIBUTING.md", "tests", "crates", "compose"];
+    let for_contributors = ["ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md", "tests", "crates", "compose"];
     assert_links_resolve(repository(), &[MANUAL, &for_contributors].concat());
 }
 

@@ -10,6 +10,7 @@ mod completeness;
 mod containers;
 mod deleted_streams;
 mod distance;
+mod docs_generated;
 mod docs_install;
 mod docs_links;
 mod drift;

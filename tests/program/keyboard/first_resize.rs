@@ -138,7 +138,9 @@ fn the_page_takes_a_secure_cluster_to_its_first_resize() {
 #[test]
 fn the_readme_resizes_a_secure_cluster_and_undoes_that() {
     let commands = Vec::from_iter(README.lines().filter(|line| line.starts_with("esdb-rollout ")));
-    let [setup, plan, apply, rollback, ..] = commands[..] else { panic!("too few commands: {commands:?}") };
+    let [setup, plan, apply, rollback, nodes, status, ..] = commands[..] else {
+        panic!("too few commands: {commands:?}")
+    };
     let mut terminal = new_user();
     tag_instances(&terminal.fixture, "Cluster", "eventstore-prod");
     set_up(&mut terminal, setup);
@@ -154,4 +156,6 @@ fn the_readme_resizes_a_secure_cluster_and_undoes_that() {
 
     enter(&mut terminal, rollback).confirms(ROLL_BACK).exits(0);
     assert_eq!(resized_nodes(&terminal), 0);
+    assert_eq!(enter(&mut terminal, nodes).exits(0).matches("m6i.large").count(), NODES);
+    assert!(enter(&mut terminal, status).exits(0).contains("rollback of eventstore-prod"));
 }

@@ -29,14 +29,25 @@ impl From<Code> for String {
 macro_rules! reasons {
     (
         [updates] $($(#[$doc:meta])* $name:ident = $text:literal,)*
+        [waits] $(#[doc = $wait_doc:literal] $wait:ident = $wait_text:literal,)*
+        [reports] $(#[doc = $report_doc:literal] $report:ident = $report_text:literal,)*
         [requests] $($request:ident = $request_text:literal,)*
     ) => {
         /// The codes that `docs/troubleshooting.md` explains.
-        pub const OF_UPDATES: &[&str] = &[$($name),*];
+        pub const OF_UPDATES: &[&str] = &[$($name,)* $($wait,)* $($report,)*];
+        /// Those of them that name a wait which clears by itself, each with its meaning.
+        pub const OF_WAITS: &[(&str, &str)] = &[$(($wait, $wait_doc)),*];
+        /// Those that only report what has happened.
+        pub const OF_REPORTS: &[(&str, &str)] = &[$(($report, $report_doc)),*];
         /// The other codes of checks, rejections and refused waivers, which `docs/reference/checks.md` explains.
         pub const OF_REQUESTS: &[&str] = &[$($request),*];
 
-        reasons! { $($(#[$doc])* $name = $text,)* $($request = $request_text,)* }
+        reasons! {
+            $($(#[$doc])* $name = $text,)*
+            $(#[doc = $wait_doc] $wait = $wait_text,)*
+            $(#[doc = $report_doc] $report = $report_text,)*
+            $($request = $request_text,)*
+        }
     };
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
         $($(#[$doc])* pub const $name: &str = $text;)*
@@ -61,36 +72,22 @@ reasons! {
     ADMISSION_REFUSED = "admissionRefused",
     AGREEMENT_AWAITED = "agreementAwaited",
     ALREADY_PAUSED = "alreadyPaused",
-    ANSWER_AWAITED = "answerAwaited",
     /// The code for an update at an approval gate.
     APPROVAL_AWAITED = "approvalAwaited",
     ASKED_TOO_EARLY = "askedTooEarly",
     AUTO_SCALING_LEAVING = "autoScalingLeaving",
     AWS_ACCOUNT_DIFFERS = "awsAccountDiffers",
     BAD_REQUEST = "badRequest",
-    BETWEEN_NODES = "betweenNodes",
-    CALLED_LEADER = "calledLeader",
-    /// Error code: the call was never made, because each time a check failed after the intent had been recorded.
-    CALLED_OFF = "calledOff",
-    CANARY = "canary",
     /// Update failure: the canary failed as the leader.
     CANARY_FAILED = "canaryFailed",
     /// The wanted voter has won none of the elections that a canary may cause.
     CANARY_NOT_ELECTED = "canaryNotElected",
     /// The probe that a canary needs cannot write.
     CANARY_NOT_MEASURED = "canaryNotMeasured",
-    CANARY_PASSED = "canaryPassed",
     /// A canary has failed, and cannot resign safely.
     CANARY_STILL_LEADS = "canaryStillLeads",
-    CANARY_UNDECIDED = "canaryUndecided",
-    CANCELLED = "cancelled",
-    CANCELLING = "cancelling",
-    CAPACITY_AWAITED = "capacityAwaited",
     CAPACITY_NOT_HELD = "capacityNotHeld",
     CAPACITY_NOT_RELEASED = "capacityNotReleased",
-    CAPACITY_RESERVED = "capacityReserved",
-    CATCHING_UP = "catchingUp",
-    CATCH_UP_AWAITED = "catchUpAwaited",
     /// Park code: the current node does not catch up.
     CATCH_UP_STALLED = "catchUpStalled",
     CATCH_UP_TAKES_LONG = "catchUpTakesLong",
@@ -113,101 +110,68 @@ reasons! {
     /// The update ended, and no operator has reviewed a node whose data could not be verified.
     DATA_UNKNOWN = "dataUnknown",
     DESCRIBING_INSTANCES = "describingInstances",
-    DISK_AWAITED = "diskAwaited",
-    DWELLING = "dwelling",
     /// A node lost its data in an earlier update, and no operator has reviewed that.
     EARLIER_DATA_LOSS = "earlierDataLoss",
     /// Check and park code: an earlier update could not verify a node's data, and no operator has reviewed that.
     EARLIER_DATA_UNKNOWN = "earlierDataUnknown",
     EC2_REFUSED = "ec2Refused",
     EC2_UNANSWERED = "ec2Unanswered",
-    ELECTION_AWAITED = "electionAwaited",
     ENDED = "ended",
-    ERASURE_CUT_OFF = "erasureCutOff",
     FAILURES_IN_A_ROW = "failuresInARow",
     FENCED_BY_ANOTHER = "fencedByAnother",
     FENCE_MISSING = "fenceMissing",
     FENCE_NOT_WRITTEN = "fenceNotWritten",
-    FENCE_UNSEEN = "fenceUnseen",
-    FIELDS_IGNORED = "fieldsIgnored",
     FOREIGN_CHANGE = "foreignChange",
-    FOREIGN_STOP_SETTLING = "foreignStopSettling",
     FROZEN = "frozen",
     GROUP_NOT_RESUMED = "groupNotResumed",
     GROUP_NOT_SUSPENDED = "groupNotSuspended",
-    GROUP_SUSPENDED = "groupSuspended",
     GROUP_SUSPENSION_LIFTED = "groupSuspensionLifted",
     HEALTH_AWAITED = "healthAwaited",
     /// Park code: a node failed, and the update is on hold until an operator decides.
     HELD_AFTER_FAILURE = "heldAfterFailure",
-    HELD_BY_ANOTHER = "heldByAnother",
     HELD_STOPPED = "heldStopped",
     HISTORY_ILLEGAL = "historyIllegal",
     HOOKS_MISSING = "hooksMissing",
     HOOK_FAILED = "hookFailed",
-    HOOK_RUNS = "hookRuns",
     HOOK_SKIPPED = "hookSkipped",
     INSTANCE_FORGOTTEN = "instanceForgotten",
-    INSTANCE_NOT_RUNNING = "instanceNotRunning",
     INSTANCE_NOT_THE_NODES = "instanceNotTheNodes",
     INSTANCE_STARTED = "instanceStarted",
-    INSTANCE_STARTING = "instanceStarting",
     INSTANCE_STARTS_NOT = "instanceStartsNot",
     INSTANCE_STOPPED = "instanceStopped",
-    INSTANCE_STOPPING = "instanceStopping",
     INSTANCE_STOPS_NOT = "instanceStopsNot",
     INSTANCE_TERMINATED = "instanceTerminated",
     INSTANCE_TYPE = "instanceType",
     INSTANCE_UNSEEN = "instanceUnseen",
     /// Park code: the instance cannot be started with any type. The park lasts through the retries.
     INSTANCE_WILL_NOT_START = "instanceWillNotStart",
-    /// Task outcome: unknown. The task is repeated with the same run id.
-    INTERRUPTED = "interrupted",
-    LAST_LOOK_OBJECTS = "lastLookObjects",
-    LATER_UPDATE = "laterUpdate",
     /// Failure code: the node is still the leader after the last resignation.
     LEADER_DOES_NOT_RESIGN = "leaderDoesNotResign",
-    LEADS = "leads",
     /// The code for an update that ended with a node down, if it has no failure code.
     LEFT_DOWN = "leftDown",
-    /// A licensed node has caught up, but has not reported a valid license yet.
-    LICENSE_AWAITED = "licenseAwaited",
     /// The update ended with a leader whose priority is lower than another voter's.
     LOW_PRIORITY_LEADER = "lowPriorityLeader",
     MISSING_MEMBER = "missingMember",
-    NODE_ANSWERS = "nodeAnswers",
-    NODE_BOOTING = "nodeBooting",
     NODE_KEEPS_ENDING = "nodeKeepsEnding",
-    NODE_KEPT = "nodeKept",
     NODE_LET_GO = "nodeLetGo",
     NODE_NOT_REACHED = "nodeNotReached",
     NODE_NOT_READY = "nodeNotReady",
-    NODE_REFUSED = "nodeRefused",
     /// Wait and park code: the instance is running, but the node is not responding.
     NODE_SILENT = "nodeSilent",
     NODE_TIMED_OUT = "nodeTimedOut",
-    NODE_UNANSWERED = "nodeUnanswered",
     NODE_UNREACHABLE = "nodeUnreachable",
-    NOTHING_LEFT = "nothingLeft",
     NOTHING_TO_APPROVE = "nothingToApprove",
     NOTHING_TO_RETRY = "nothingToRetry",
     NOTHING_TO_ROLL_BACK = "nothingToRollBack",
-    NOT_ASSIGNED = "notAssigned",
-    /// The code for an update whose start time has not come.
-    NOT_BEFORE = "notBefore",
-    NOT_BEGUN = "notBegun",
     NOT_PAUSED = "notPaused",
     NOT_PLANNED = "notPlanned",
-    NOT_RELEASED = "notReleased",
     NOT_RESERVED = "notReserved",
     NOT_WATCHED = "notWatched",
-    NO_FREE_HAND = "noFreeHand",
     NO_LEADER = "noLeader",
     NO_REQUEST = "noRequest",
     NO_WORKER = "noWorker",
     OTHER_INSTANCE_OFF = "otherInstanceOff",
     OTHER_INSTANCE_TERMINATED = "otherInstanceTerminated",
-    OUTAGE = "outage",
     OUTCOME_UNKNOWN = "outcomeUnknown",
     OUT_OF_SERVICE = "outOfService",
     /// Wait and park code: this worker cannot continue, because it runs on the next node's instance.
@@ -215,8 +179,6 @@ reasons! {
     PAUSED = "paused",
     /// Park and warning code: a restarted node denies its peers' calls, or they deny its own.
     PEER_CALLS_DENIED = "peerCallsDenied",
-    PEER_CALL_AWAITED = "peerCallAwaited",
-    PRIORITY_AWAITED = "priorityAwaited",
     PRIORITY_LOST = "priorityLost",
     /// Failure code: the leader's priority could not be lowered.
     PRIORITY_NOT_LOWERED = "priorityNotLowered",
@@ -226,21 +188,15 @@ reasons! {
     PROJECTIONS_STOPPED = "projectionsStopped",
     /// A preflight check and a warning: a stop releases an automatic public address.
     PUBLIC_ADDRESS = "publicAddress",
-    PUT_OFF = "putOff",
     QUORUM_LOST = "quorumLost",
-    REBOOT_UNRESOLVED = "rebootUnresolved",
     REPLICA_DOWN = "replicaDown",
     REPLICA_FAILED = "replicaFailed",
     /// Check, warning and node outcome: the update goes without a read-only replica. This fails only a scavenge.
     REPLICA_LEFT_OUT = "replicaLeftOut",
     REQUEST_QUEUED = "requestQueued",
-    RESIGNATION_AWAITED = "resignationAwaited",
     RESTART_AWAITED = "restartAwaited",
     RESTART_NOT_SEEN = "restartNotSeen",
-    ROLLED_BACK = "rolledBack",
-    ROLLING_BACK = "rollingBack",
     ROLL_BACK_FAILED = "rollBackFailed",
-    SAFE_TO_STOP_AWAITED = "safeToStopAwaited",
     /// A preflight check and a warning: a scavenge leaves deleted data on an archiver.
     SCAVENGE_ARCHIVER = "scavengeArchiver",
     SCAVENGE_LEFT_RUNNING = "scavengeLeftRunning",
@@ -249,38 +205,24 @@ reasons! {
     SECOND_REQUEST = "secondRequest",
     /// `ForeignChangeSeen::what` and warning code: a licensed node rejoined without a valid license. The update pauses.
     SERVER_LICENSE = "serverLicense",
-    SERVER_UPGRADED = "serverUpgraded",
     SERVER_VERSION = "serverVersion",
-    SPACE_RECLAIMED = "spaceReclaimed",
-    START_AWAITED = "startAwaited",
     START_DID_NOT_HAPPEN = "startDidNotHappen",
     START_FAILED = "startFailed",
     /// No worker was assigned to a booking within its limit.
     START_MISSED = "startMissed",
-    STOP_AWAITED = "stopAwaited",
-    STOP_CALLED_OFF = "stopCalledOff",
-    STOP_NOT_DONE = "stopNotDone",
     STOP_REFUSED = "stopRefused",
     STOP_UNRESOLVED = "stopUnresolved",
-    STORE_AWAITED = "storeAwaited",
     STORE_AWAY = "storeAway",
     STORE_LOST = "storeLost",
     STORE_NOT_INITIALISED = "storeNotInitialised",
     STORE_OPEN = "storeOpen",
     /// Error code: the call was never made, because the event store acknowledged every intent too late.
     STORE_SLOW = "storeSlow",
-    SURVEYING = "surveying",
-    TAG_AWAITED = "tagAwaited",
     TAG_NOT_REMOVED = "tagNotRemoved",
     TAG_REMOVED = "tagRemoved",
-    TAG_UNRESOLVED = "tagUnresolved",
     TASK_FAILED = "taskFailed",
-    TASK_RUNS = "taskRuns",
     TLS_FAILED = "tlsFailed",
-    TOOK_OVER = "tookOver",
     TOO_FEW_VOTERS = "tooFewVoters",
-    TURNED_BACK = "turnedBack",
-    TYPE_AWAITED = "typeAwaited",
     TYPE_NOT_MODIFIED = "typeNotModified",
     /// Error code: the outcome of the call is still unknown after the last attempt.
     UNANSWERED = "unanswered",
@@ -297,12 +239,147 @@ reasons! {
     VOTER_STARTING = "voterStarting",
     WAITS_FOR_ROOM = "waitsForRoom",
     WAITS_FOR_SUPERSEDED = "waitsForSuperseded",
-    WINDOW_CLOSED = "windowClosed",
     WORKER_KEEPS_ENDING = "workerKeepsEnding",
     WORKLOADS_AWAITED = "workloadsAwaited",
     WORKLOADS_NOT_VERIFIED = "workloadsNotVerified",
     WRITES_NOT_MEASURED = "writesNotMeasured",
     WRITE_GAP = "writeGap",
+
+    [waits]
+    /// The server has not responded yet.
+    ANSWER_AWAITED = "answerAwaited",
+    /// The worker is selecting the next node.
+    BETWEEN_NODES = "betweenNodes",
+    /// Most voters say that the node is the leader.
+    CALLED_LEADER = "calledLeader",
+    /// A call was not made in time, and is retried.
+    CALLED_OFF = "calledOff",
+    /// A canary is under way.
+    CANARY = "canary",
+    /// A cancellation is under way.
+    CANCELLING = "cancelling",
+    /// EC2 recently lacked capacity in the next node's zone.
+    CAPACITY_AWAITED = "capacityAwaited",
+    /// The worker waits for the node to catch up.
+    CATCH_UP_AWAITED = "catchUpAwaited",
+    /// The node is replicating what it missed.
+    CATCHING_UP = "catchingUp",
+    /// The server has not reported its disk yet.
+    DISK_AWAITED = "diskAwaited",
+    /// The update waits between two nodes, for `--dwell`.
+    DWELLING = "dwelling",
+    /// Another leader is being elected.
+    ELECTION_AWAITED = "electionAwaited",
+    /// EC2 has not confirmed that the instance has the fencing tag.
+    FENCE_UNSEEN = "fenceUnseen",
+    /// Something else is stopping or starting an instance.
+    FOREIGN_STOP_SETTLING = "foreignStopSettling",
+    /// Another worker has the update.
+    HELD_BY_ANOTHER = "heldByAnother",
+    /// A hook is running.
+    HOOK_RUNS = "hookRuns",
+    /// EC2 reports that the instance is starting.
+    INSTANCE_STARTING = "instanceStarting",
+    /// EC2 reports that the instance is stopping.
+    INSTANCE_STOPPING = "instanceStopping",
+    /// The last check before a call has blocked it.
+    LAST_LOOK_OBJECTS = "lastLookObjects",
+    /// The node is still the leader.
+    LEADS = "leads",
+    /// A licensed node has caught up, but has not reported a valid license yet.
+    LICENSE_AWAITED = "licenseAwaited",
+    /// The worker already runs its maximum of updates.
+    NO_FREE_HAND = "noFreeHand",
+    /// The node is booting.
+    NODE_BOOTING = "nodeBooting",
+    /// A node has refused a request.
+    NODE_REFUSED = "nodeRefused",
+    /// A node has not confirmed a request.
+    NODE_UNANSWERED = "nodeUnanswered",
+    /// No worker has taken the update yet.
+    NOT_ASSIGNED = "notAssigned",
+    /// The update waits for its start time.
+    NOT_BEFORE = "notBefore",
+    /// The update has ended, and the worker retries releasing its cluster.
+    NOT_RELEASED = "notReleased",
+    /// No node is left to update.
+    NOTHING_LEFT = "nothingLeft",
+    /// The restarted node is watched for up to 30 s, until calls to and from its peers have succeeded.
+    PEER_CALL_AWAITED = "peerCallAwaited",
+    /// An election priority is being set.
+    PRIORITY_AWAITED = "priorityAwaited",
+    /// EC2 has not confirmed a reboot.
+    REBOOT_UNRESOLVED = "rebootUnresolved",
+    /// The leader is resigning.
+    RESIGNATION_AWAITED = "resignationAwaited",
+    /// A rollback is under way.
+    ROLLING_BACK = "rollingBack",
+    /// The checks before a call are running.
+    SAFE_TO_STOP_AWAITED = "safeToStopAwaited",
+    /// The worker waits for the instance to start.
+    START_AWAITED = "startAwaited",
+    /// The worker waits for the instance to stop.
+    STOP_AWAITED = "stopAwaited",
+    /// The update must not stop the node now.
+    STOP_CALLED_OFF = "stopCalledOff",
+    /// The event store has not acknowledged the next step.
+    STORE_AWAITED = "storeAwaited",
+    /// The worker is planning.
+    SURVEYING = "surveying",
+    /// EC2 does not show the fencing tag, or its removal, yet.
+    TAG_AWAITED = "tagAwaited",
+    /// EC2 has not confirmed a change of the fencing tag.
+    TAG_UNRESOLVED = "tagUnresolved",
+    /// A reboot, command or scavenge is under way.
+    TASK_RUNS = "taskRuns",
+    /// A new worker waits for its predecessor's last call to take effect.
+    TOOK_OVER = "tookOver",
+    /// The instance's type is being changed.
+    TYPE_AWAITED = "typeAwaited",
+    /// The update waits for its maintenance window.
+    WINDOW_CLOSED = "windowClosed",
+
+    [reports]
+    /// The canary has passed.
+    CANARY_PASSED = "canaryPassed",
+    /// The canary has no verdict.
+    CANARY_UNDECIDED = "canaryUndecided",
+    /// A cancellation has ended the update, or a node's part of it.
+    CANCELLED = "cancelled",
+    /// The update still has a billed reservation.
+    CAPACITY_RESERVED = "capacityReserved",
+    /// The time up to which a scavenge erases deleted events.
+    ERASURE_CUT_OFF = "erasureCutOff",
+    /// The request has unknown fields.
+    FIELDS_IGNORED = "fieldsIgnored",
+    /// The update still has an Auto Scaling group suspended.
+    GROUP_SUSPENDED = "groupSuspended",
+    /// A reboot was skipped, because the instance was not running.
+    INSTANCE_NOT_RUNNING = "instanceNotRunning",
+    /// A task has an unknown outcome. It runs again, with the same run ID, if the update continues.
+    INTERRUPTED = "interrupted",
+    /// Another update has rolled this resize back, or changed its types again.
+    LATER_UPDATE = "laterUpdate",
+    /// A reboot was skipped, because the node responded again.
+    NODE_ANSWERS = "nodeAnswers",
+    /// The update still has a node selected.
+    NODE_KEPT = "nodeKept",
+    /// A task did not start. It runs if the update continues.
+    NOT_BEGUN = "notBegun",
+    /// A member was down, or the quorum was lost, during the update.
+    OUTAGE = "outage",
+    /// A task was suspended. It runs again if the update continues.
+    PUT_OFF = "putOff",
+    /// A rollback has ended the update, or a node's part of it.
+    ROLLED_BACK = "rolledBack",
+    /// The node runs another server version, as expected.
+    SERVER_UPGRADED = "serverUpgraded",
+    /// The disk space that a scavenge has reclaimed.
+    SPACE_RECLAIMED = "spaceReclaimed",
+    /// EC2 has refused a stop.
+    STOP_NOT_DONE = "stopNotDone",
+    /// The worker has aborted a stop.
+    TURNED_BACK = "turnedBack",
 
     [requests]
     ALREADY_BOOKED = "alreadyBooked",

@@ -28,7 +28,7 @@ impl Destination {
         if config.symlink_metadata().is_ok() {
             return Err(write_failure(&config, &ErrorKind::AlreadyExists.into()).with_remedy(
                 "for a second cluster, keep the files separate, because each cluster's freeze and history stay in its \
-                 own event store (docs/how-to/several-clusters.md)",
+                 own event store (docs/how-to/separate-event-store.md)",
             ));
         }
         let parent = config.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));

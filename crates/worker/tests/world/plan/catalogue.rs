@@ -396,39 +396,9 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("ec2Denied", "crates/worker/tests/world/node_discovery.rs"),
 ];
 
-/// Each check that `docs/reference/checks.md` lists: its heading, its code, and its severity if the page gives one.
-fn documented_checks(page: &str) -> Vec<(String, &str, &str)> {
-    let mut checks = Vec::new();
-    for (heading, body) in page.split("\n## ").skip(1).filter_map(|section| section.split_once('\n')) {
-        // An item has the form "- `code`, `code` (severity): description".
-        for (label, _) in body.lines().filter_map(|line| line.strip_prefix("- ")?.split_once(": ")) {
-            let severity = label.rsplit('`').next().unwrap().trim();
-            let codes = label.split('`').skip(1).step_by(2);
-            checks.extend(codes.map(|code| (heading.to_owned(), code, severity)));
-        }
-    }
-    checks
-}
-
 #[test]
-fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
+fn the_catalogue_is_consistent_and_checks_tested_elsewhere_exist() {
     let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    let page = std::fs::read_to_string(root.join("docs/reference/checks.md")).unwrap();
-
-    let mut documented = documented_checks(&page);
-    for check in CATALOGUE {
-        let severity = match check.severity {
-            Refuse if check.waivable => "(waivable)",
-            Refuse => "",
-            Warn => "(warns)",
-            Severity::Info => "(note)",
-        };
-        let entry = (check.theme.to_string(), check.code, severity);
-        let position = documented.iter().position(|documented| *documented == entry);
-        documented.remove(position.unwrap_or_else(|| panic!("docs/reference/checks.md lacks {entry:?}")));
-    }
-    assert!(documented.is_empty(), "docs/reference/checks.md has stale entries: {documented:?}");
-
     for (code, file) in ELSEWHERE {
         let source = std::fs::read_to_string(root.join(file)).unwrap();
         assert!(source.contains(&format!("\"{code}\"")), "{file} tests {code}");
