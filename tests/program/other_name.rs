@@ -30,6 +30,7 @@ fn every_command_names_the_name_that_the_cluster_already_has() {
     let status: serde_json::Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
     let unfinished = format!("the unfinished update {}", status["update"].as_str().unwrap());
     let booked = fixture.run_ok(&["start", "--strategy", "reboot", "--not-before", "2099-01-01T00:00:00Z"]);
+    assert!(fixture.run_ok(&["list"]).contains("2099-01-01 00:00:00Z"));
     let booking = format!("the booking {}", booked.trim());
     fixture.run_ok(&["freeze", "--until", "1h"]);
     assert_outcome(fixture.outcome(&["doctor"]), 0, &[]);

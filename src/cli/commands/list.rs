@@ -382,8 +382,9 @@ fn attention_lines(account: &UpdateStatus, forecast: Option<&Forecast>, now: Tim
 fn row(account: &UpdateStatus, forecast: Option<&Forecast>, is_brief: bool, now: Timestamp) -> Vec<Text> {
     let update = &account.progress;
     let when = match (account.start_time(), update.requested_at) {
+        (Some(start), _) if update.is_booking() && is_brief => date(start, now),
+        (Some(start), _) if update.is_booking() => start.timestamp().strftime("%F %TZ").to_string(),
         (_, Some(at)) if !is_brief => at.strftime("%F %TZ").to_string(),
-        (Some(start), _) if update.is_booking() => date(start, now),
         (_, at) => at.map(|at| ago(at, now)).unwrap_or_default(),
     };
     let mut row = vec![

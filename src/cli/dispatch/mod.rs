@@ -281,7 +281,7 @@ async fn show_plan(
         &args,
         submission,
         target,
-        permissions::check_for_plan(config, &name, log),
+        permissions::check_for_plan(config, &name, log, client.out),
         first_writes,
         client,
         Arc::new(clock),

@@ -6,7 +6,7 @@ use crate::app::access::{Need, check};
 use crate::app::failure::Failure;
 use crate::app::poll::store_terms;
 use crate::cli::output::advice::Denial;
-use crate::cli::output::print::warn;
+use crate::cli::output::print::Printer;
 use crate::cli::wire::{Adapters, credentials};
 use crate::codec::access::Method;
 use crate::config::Config;
@@ -17,6 +17,7 @@ use crate::event::Reason;
 use crate::ports::{EventLog, ReadError};
 use crate::store::locks::restriction_if_readable;
 use crate::store::protection::Protection;
+use crate::views::Text;
 
 /// The time limit of the check. It must not hold up its command.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,14 +110,19 @@ pub(crate) async fn warning(config: &Config, log: &EventStoreLog) -> Option<Stri
 
 /// Refuses a plan that `apply` could not run, and prints any lesser problem as a warning. A standing worker may have
 /// another user, so with one only the denials that affect `plan` count, and none refuses.
-pub(crate) async fn check_for_plan(config: &Config, cluster: &ClusterName, log: &EventStoreLog) -> Option<Reason> {
+pub(crate) async fn check_for_plan(
+    config: &Config,
+    cluster: &ClusterName,
+    log: &EventStoreLog,
+    out: &Printer,
+) -> Option<Reason> {
     let counts = |need: &Need| !config.standing_worker || need.is_used_by_plan();
     let problem = problem(&only_with(cluster, config), log, counts).await?;
 
     if problem.blocks_updates && !config.standing_worker {
         return Some(refusal(problem.found, problem.remedy));
     }
-    warn(&problem.text().to_string());
+    out.note(Text::caution(Text::stored(&problem.text())));
     None
 }
 

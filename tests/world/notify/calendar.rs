@@ -130,6 +130,7 @@ async fn monday_runs_if_it_is_booked_first_and_friday_is_moved_with_its_options(
     let types = Vec::from_iter(preview.survey.node_types().into_values().map(|known| known.0));
     assert_eq!(types, [SMALL, LARGE, SMALL, LARGE]);
     assert_eq!((preview.preceding[0].update, preview.following[0].update), (moved.update, monday.update));
+    assert!(preview.assessment.warnings().all(|check| check.code != "cpuOptions"));
 
     moved.until_end(LIMIT).await.assert_completed();
     team.assert_runs(&monday).await;

@@ -7,7 +7,7 @@ mod later_resizes;
 mod missing;
 mod nodes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use self::earlier::EarlierPlans;
@@ -113,7 +113,7 @@ pub(super) async fn survey_for(
 /// Queries EC2 and, at the same time, the nodes and the cluster's history.
 async fn query_preflight_inputs(cluster: &ClusterHandle, for_request: SurveyRequest<'_>, survey: &mut Survey) {
     let SurveyRequest { request, spec, preceding, .. } = for_request;
-    assume_resizes(preceding, survey);
+    Box::pin(assume_resizes(cluster, preceding, survey)).await;
     if request.not_before.is_some() {
         add_unknown_types(cluster, request.spec.only_from.as_deref().unwrap_or_default(), survey).await;
     }
@@ -138,13 +138,31 @@ async fn query_preflight_inputs(cluster: &ClusterHandle, for_request: SurveyRequ
     }
 }
 
-fn assume_resizes(preceding: &[Tracked], survey: &mut Survey) {
-    for request in preceding.iter().filter_map(|tracked| tracked.state().request.as_ref()) {
-        for (node, member) in survey.members.iter_mut().filter(|(node, _)| request.selects(node)) {
-            if let Some(target) = request.wanted_type(node) {
-                member.instance.instance_type = target;
-            }
+/// Gives each instance the type that the `preceding` resizes will leave, and its CPU options unless it has custom ones.
+async fn assume_resizes(cluster: &ClusterHandle, preceding: &[Tracked], survey: &mut Survey) {
+    let requests = Vec::from_iter(preceding.iter().filter_map(|tracked| tracked.state().request.as_ref()));
+    let mut resizes = Vec::new();
+    let mut types = BTreeSet::new();
+    for (node, member) in &mut survey.members {
+        let selecting = requests.iter().filter(|request| request.selects(node));
+        if let Some(target) = selecting.rev().find_map(|request| request.wanted_type(node)) {
+            types.extend([member.instance.instance_type.clone(), target.clone()]);
+            resizes.push((&mut member.instance, target));
         }
+    }
+
+    // The checks describe the types again, and report any error.
+    let described = describe_each(&types, |instance_type| cluster.fleet.type_info(instance_type)).await;
+    let default_cpus = |of: &InstanceType| match described.iter().find(|(instance_type, _)| *instance_type == of) {
+        Some((_, Ok(Some(info)))) => (info.details.cores, info.details.threads_per_core),
+        Some(_) | None => (None, None),
+    };
+    for (instance, target) in resizes {
+        let details = &mut instance.details;
+        if (details.cores, details.threads_per_core) == default_cpus(&instance.instance_type) {
+            (details.cores, details.threads_per_core) = default_cpus(&target);
+        }
+        instance.instance_type = target;
     }
 }
 

@@ -111,7 +111,10 @@ fn a_task_is_refused_on_a_node_that_was_already_started() {
     case.record_intent(task_started("reboot"));
     let Decision::Execute(mut reboot) = safe_decision(&mut case, "reboot i-0") else { unreachable!() };
 
-    case.record(&[("InstanceStarted", json!({ "returnTicket": true })), ("InstanceRebootRequested", json!({}))]);
+    case.record(&[
+        ("InstanceStarted", json!({ "returnTicket": true })),
+        ("ForeignChangeSeen", json!({ "what": STOP_NOT_DONE })),
+    ]);
     reboot.intent = case.record_intent(task_started("reboot"));
     assert_eq!(violated_rules(&mut case, &Decision::Execute(reboot)), ["S6"]);
 }

@@ -144,7 +144,7 @@ fn explore_node_update() -> (BTreeSet<Position>, BTreeMap<String, NextSteps>) {
                 continue;
             }
 
-            let next_step = next_state.current.as_ref().map_or("finished", |current| current.step.name());
+            let next_step = next_state.current.as_ref().map_or("finished", |current| step_name(current.step));
             next_steps.insert(position, next_step.to_owned());
             if next_state.current.as_ref().is_some_and(is_possible) {
                 queue.push_back(next_state);
@@ -152,6 +152,10 @@ fn explore_node_update() -> (BTreeSet<Position>, BTreeMap<String, NextSteps>) {
         }
     }
     (reached, by_fact)
+}
+
+fn step_name(step: Step) -> &'static str {
+    if step == Step::Task { "running a task" } else { step.name() }
 }
 
 /// Groups the steps in which a fact is legal by their next step. A step lists its flags if the fact leads there with
@@ -163,14 +167,14 @@ fn group_by_next_step<'a>(reached: &BTreeSet<Position>, next_steps: &'a NextStep
     for step in steps {
         let mut flags_by_next: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for (position, next) in next_steps.iter().filter(|(position, _)| position.step == step) {
-            let next = if next == step.name() { "itself" } else { next };
+            let next = if next == step_name(step) { "itself" } else { next };
             flags_by_next.entry(next).or_default().push(position.flags());
         }
 
         let position_count = reached.iter().filter(|position| position.step == step).count();
         for (next, flags) in flags_by_next {
             let only = if flags.len() == position_count { String::new() } else { format!(" ({})", flags.join(", ")) };
-            steps_by_next.entry(next).or_default().push(format!("{}{only}", step.name()));
+            steps_by_next.entry(next).or_default().push(format!("{}{only}", step_name(step)));
         }
     }
     steps_by_next
