@@ -113,7 +113,7 @@ fn a_task_is_refused_on_a_node_that_was_already_started() {
 
     case.record(&[
         ("InstanceStarted", json!({ "returnTicket": true })),
-        ("ForeignChangeSeen", json!({ "what": STOP_NOT_DONE })),
+        ("ForeignChangeSeen", json!({ "what": STOP_NOT_DONE, "found": "", "expected": "" })),
     ]);
     reboot.intent = case.record_intent(task_started("reboot"));
     assert_eq!(violated_rules(&mut case, &Decision::Execute(reboot)), ["S6"]);
