@@ -81,6 +81,8 @@ async function assertCommands(/** @type {Scene} */ scene, /** @type {string} */ 
   await cluster.until('the gate', async () => (await cluster.update(id)).waiting?.code === 'approvalAwaited');
   await cluster.api(cluster.token, `updates/${id}/pause`, { why: 'lunch' });
   await cluster.asBob(`updates/${id}/pause`, { why: 'incident, do not resume' });
+  // The dialog may open before the page has seen Bob's pause, and Ada must then review it.
+  await page.addLocatorHandler(page.locator('#ask-changed'), () => page.locator('#ask-review').click());
   const dialog = await open(page, 'Resume');
   await dialog.getByText(/Paused by ada.*lunch; also paused by bob: incident, do not resume/).waitFor();
   await assertDoneWithoutResponse(scene, 'Resume');
