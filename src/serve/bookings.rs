@@ -102,7 +102,8 @@ pub(super) async fn move_to(
         return Ok(response);
     }
 
-    let (log, clock) = (&*server.log, &*server.clock);
+    let log = &*server.log;
+    let clock = &*server.clock;
     let old = server.read(update).await?.tracked;
     let mut submission = movable(&old, clock)?;
     let request = UpdateRequested { not_before: Some(not_before), supersedes: Some(update), ..submission.request };
@@ -110,7 +111,8 @@ pub(super) async fn move_to(
     start::authorize(caller, &submission)?;
     start::require_configured(&submission.request.cluster, &server.config)?;
 
-    let (old, moved) = (&*old, &submission);
+    let old = &*old;
+    let moved = &submission;
     let checking = |types| async move {
         refuse_if_void(old, moved, log, clock).await?;
         refuse_if_outdated(old, moved, &types, log).await?;

@@ -145,7 +145,8 @@ pub(super) async fn make(
     let target = PlanTarget { cluster: handle, neighbours: &others };
     // This server is part of a running worker, so the check for a missing worker is unnecessary.
     let refusal = probe_refusal(server, &submission.request.spec, cluster);
-    let (log, clock) = (&*server.log, &*server.clock);
+    let log = &*server.log;
+    let clock = &*server.clock;
     let ((view, sizes), queued, bookings) = tokio::join!(
         Box::pin(build_plan(submission, replacement, &server.commands, target, log, &server.clock, refusal)),
         updates_ahead(log, clock, &server.config, cluster),

@@ -179,7 +179,8 @@ async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Ext
         tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT), join_all(types), calendars);
     let calendars = calendars.map(|snapshot| snapshot.seen).unwrap_or_default();
 
-    let (no_updates, no_calendar) = (ClusterUpdates::default(), ClusterCalendar::default());
+    let no_updates = ClusterUpdates::default();
+    let no_calendar = ClusterCalendar::default();
     let views = polls.iter().map(|(name, nodes)| {
         let sources = Sources {
             cluster: name,

@@ -369,7 +369,8 @@ pub(super) struct Sources<'a> {
 impl ClusterView {
     pub fn of(sources: Sources<'_>, caller: &Caller, server: &ServerState) -> Self {
         let Sources { cluster: name, updates, calendar, nodes, types } = sources;
-        let (config, clock) = (&server.config, &*server.clock);
+        let config = &server.config;
+        let clock = &*server.clock;
         let loaded = updates.active_or_latest();
         let is_planned = loaded.is_some_and(|loaded| loaded.tracked.state().plan.is_some());
         let named = match (nodes, types) {
